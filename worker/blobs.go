@@ -2,7 +2,6 @@ package worker
 
 import (
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -59,7 +58,7 @@ func (t *trainer) fetchBlob(ctx context.Context, from coordpb.BlobsClient, b ids
 	if n := t.adapter.Size(); len(t.state.Params) != n {
 		t.state = *optim.NewState(make([]float32, n), t.muonParams())
 	}
-	h := sha256.New()
+	h := ids.NewStateHash()
 	r := io.TeeReader(readBlob(stream), h)
 	if err := t.state.Read(r); err != nil {
 		return fmt.Errorf("%w: %w", errTransfer, err)

@@ -112,7 +112,7 @@ func stateAfter(step int64, n int) (data []byte, b ids.Blob) {
 	if err != nil {
 		panic(err)
 	}
-	return data, ids.Blob{Digest: ids.Sum(data), Size: int64(len(data))}
+	return data, ids.Blob{Digest: ids.SumState(data), Size: int64(len(data))}
 }
 
 // A worker fetches the committed state only if it does not hold it.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/dptune/dpt/allreduce"
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/internal/gauss"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/optim"
@@ -70,7 +71,10 @@ func TestTrainingDigestOfRoundedSteps(t *testing.T) {
 				})
 
 				for rank, tr := range trainers {
-					assert.Equal(t, test.want, tr.stateDigest().String(), "rank %d", rank)
+					encoded, err := tr.state.MarshalBinary()
+					require.NoError(t, err)
+					assert.Equal(t, test.want, ids.Sum(encoded).String(), "rank %d", rank)
+					assert.Equal(t, ids.SumState(encoded), tr.stateDigest(), "rank %d", rank)
 				}
 			})
 		}

@@ -210,7 +210,7 @@ func FuzzCoordinatorMessages(f *testing.F) {
 	add(1, generation(func(g *coordpb.StartGeneration) { g.State = make([]byte, len(g.State)) }), good[2])
 
 	asBlob := generation(func(g *coordpb.StartGeneration) {
-		d := ids.Sum(state)
+		d := ids.SumState(state)
 		g.State = nil
 		g.StateSize = int64(len(state))
 		g.StateDigest = d[:]

@@ -413,7 +413,7 @@ type Job struct {
 	Step        int64                  `protobuf:"varint,5,opt,name=step,proto3" json:"step,omitempty"`                                 // Committed steps.
 	TotalSteps  int64                  `protobuf:"varint,6,opt,name=total_steps,json=totalSteps,proto3" json:"total_steps,omitempty"`   // 0 before the job starts
 	Spec        []byte                 `protobuf:"bytes,7,opt,name=spec,proto3" json:"spec,omitempty"`                                  // Resolved settings as JSON; empty before the job starts.
-	StateDigest string                 `protobuf:"bytes,8,opt,name=state_digest,json=stateDigest,proto3" json:"state_digest,omitempty"` // SHA-256 of the state after step, hexadecimal; empty before it starts
+	StateDigest string                 `protobuf:"bytes,8,opt,name=state_digest,json=stateDigest,proto3" json:"state_digest,omitempty"` // BLAKE3 of the state after step, hexadecimal; empty before it starts
 	Seconds     float64                `protobuf:"fixed64,9,opt,name=seconds,proto3" json:"seconds,omitempty"`                          // The total time of computed steps and evaluations.
 	Evaluations []*JobEvaluation       `protobuf:"bytes,10,rep,name=evaluations,proto3" json:"evaluations,omitempty"`                   // Set only if ListJobs.evaluations is true.
 	Best        *JobEvaluation         `protobuf:"bytes,11,opt,name=best,proto3" json:"best,omitempty"`                                 // Absent before the first evaluation.

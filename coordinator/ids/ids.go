@@ -7,8 +7,11 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
+	"hash"
 	"strconv"
 	"strings"
+
+	"lukechampine.com/blake3"
 )
 
 // Step counts committed optimizer steps. Step s is the s-th update; the state "after step 0" is the
@@ -18,11 +21,17 @@ type Step int64
 // Generation identifies a group with fixed membership. It increases monotonically.
 type Generation uint64
 
-// Digest is a SHA-256 hash.
+// Digest is a 256-bit hash: BLAKE3 for a trainer state, and SHA-256 for everything else.
 type Digest [sha256.Size]byte
 
-// Sum returns the digest of data.
+// Sum returns the digest of data other than a trainer state.
 func Sum(data []byte) Digest { return sha256.Sum256(data) }
+
+// SumState returns the digest of an encoded trainer state, which equals optim.State.Digest.
+func SumState(state []byte) Digest { return blake3.Sum256(state) }
+
+// NewStateHash returns a hash that computes [SumState] of a stream.
+func NewStateHash() hash.Hash { return blake3.New(len(Digest{}), nil) }
 
 // String returns the digest as 64 lowercase hexadecimal digits.
 func (d Digest) String() string { return hex.EncodeToString(d[:]) }

@@ -100,5 +100,5 @@ func TestMuonDeterminism(t *testing.T) {
 	assert.Equal(t, adam.V, s.V)
 
 	s.V = append(make([]float32, 60), s.V...) // The digest is that of a state with all second moments.
-	assert.Equal(t, "9df1a24ec42719d8", fmt.Sprintf("%.8x", s.Digest()))
+	assert.Equal(t, "9df1a24ec42719d8", fmt.Sprintf("%.8x", pinOf(t, s)))
 }

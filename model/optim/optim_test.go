@@ -2,6 +2,7 @@ package optim
 
 import (
 	"bytes"
+	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
 	"math"
@@ -185,6 +186,13 @@ func TestUpdateRefuses(t *testing.T) {
 	}
 }
 
+// pinOf hashes a state without Digest, so that a pinned result changes only if the tensors do.
+func pinOf(t *testing.T, s *State) [sha256.Size]byte {
+	encoded, err := s.MarshalBinary()
+	require.NoError(t, err)
+	return sha256.Sum256(encoded)
+}
+
 // This test pins the exact result of a training run on all architectures and Go versions.
 func TestUpdateDeterminism(t *testing.T) {
 	s := NewState([]float32{0.1, -0.2, 0.3, 0, 5}, 0)
@@ -199,7 +207,7 @@ func TestUpdateDeterminism(t *testing.T) {
 		require.NoError(t, err)
 	}
 
-	d := s.Digest()
+	d := pinOf(t, s)
 	const want = "83157bc658538990179b82a1c927754609e8b1e0a4050afc6de9d8f7feaad708"
 	assert.Equal(t, want, hex.EncodeToString(d[:]))
 }

@@ -2,10 +2,11 @@ package optim
 
 import (
 	"bytes"
-	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
 	"math"
+
+	"lukechampine.com/blake3"
 )
 
 // State is everything that training changes: the parameters, the optimizer's moments and the
@@ -158,9 +159,11 @@ func decodeFloats(into []float32, data []byte, k, first int) error {
 	return nil
 }
 
-// Digest returns the SHA-256 of the encoding of s. It panics if s is inconsistent.
+// Digest returns the BLAKE3 hash of the encoding of s. Every worker computes it at every step, for
+// which SHA-256 takes ten times as long on a CPU without SHA instructions. It panics if s is
+// inconsistent.
 func (s *State) Digest() [32]byte {
-	h := sha256.New()
+	h := blake3.New(32, nil)
 	if err := s.Write(h); err != nil {
 		panic(err)
 	}

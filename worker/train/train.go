@@ -46,7 +46,7 @@ type Result struct {
 	AdapterStep  int64        // AdapterStep is the step from which the saved adapter comes.
 	StoppedEarly string       // StoppedEarly says why early stopping ended the job, or is empty.
 	Seconds      float64      // Seconds is the time of all steps and evaluations, across restarts.
-	StateDigest  string       // StateDigest is the SHA-256 of the last trainer state, in hexadecimal.
+	StateDigest  string       // StateDigest is the BLAKE3 of the last trainer state, in hexadecimal.
 	Evaluations  []Evaluation // Evaluations is in the order of the steps.
 	Untuned      *Evaluation  // Untuned is the evaluation of the model without an adapter, or nil.
 }

@@ -1,7 +1,6 @@
 package blobs
 
 import (
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"hash"
@@ -45,7 +44,7 @@ func (s *Store) open(d ids.Digest, size int64) (*Reader, error) {
 	} else if err != nil {
 		return nil, fmt.Errorf("blob: %w", err)
 	}
-	return &Reader{file: f, path: path, digest: d, size: size, hash: sha256.New()}, nil
+	return &Reader{file: f, path: path, digest: d, size: size, hash: ids.NewStateHash()}, nil
 }
 
 // Read implements io.Reader.

@@ -23,7 +23,9 @@ func open(t *testing.T, dir string) *Store {
 	return s
 }
 
-func blobOf(data []byte) ids.Blob { return ids.Blob{Digest: ids.Sum(data), Size: int64(len(data))} }
+func blobOf(data []byte) ids.Blob {
+	return ids.Blob{Digest: ids.SumState(data), Size: int64(len(data))}
+}
 
 // put writes data in chunks and returns the first error.
 func put(s *Store, b ids.Blob, data []byte) error {
@@ -86,14 +88,14 @@ func TestPersistence(t *testing.T) {
 		}
 	}
 
-	_, err := get(s, ids.Sum([]byte("other")))
+	_, err := get(s, ids.SumState([]byte("other")))
 	assert.ErrorIs(t, err, ErrMissing, "a blob that the store does not have")
 
 	// A reader of a blob that is removed meanwhile still reads all of it.
-	one := ids.Sum([]byte("one"))
+	one := ids.SumState([]byte("one"))
 	r, err := s.Open(one)
 	require.NoError(t, err)
-	keep := ids.Sum([]byte{7})
+	keep := ids.SumState([]byte{7})
 	require.NoError(t, s.Keep(func(d ids.Digest) bool { return d == keep }))
 	got, err := io.ReadAll(r)
 	require.NoError(t, err)
@@ -124,7 +126,7 @@ func TestWrongBytesLeaveNothing(t *testing.T) {
 		{"empty", nil, "ends after 0 bytes, want 18"},
 		{"more", append(bytes.Clone(data), '!'), "19 bytes and more, want 18"},
 		{"other", bytes.ToUpper(data),
-			"has digest " + ids.Sum(bytes.ToUpper(data)).Short() + ", want " + b.Digest.Short()},
+			"has digest " + ids.SumState(bytes.ToUpper(data)).Short() + ", want " + b.Digest.Short()},
 	} {
 		err := put(s, b, c.data)
 		content, ok := errors.AsType[*ContentError](err)
@@ -134,7 +136,7 @@ func TestWrongBytesLeaveNothing(t *testing.T) {
 		assert.Len(t, files(t, dir), 1, c.name)
 	}
 
-	got, err := get(s, ids.Sum(old))
+	got, err := get(s, ids.SumState(old))
 	require.NoError(t, err)
 	assert.Equal(t, old, got)
 }
@@ -182,20 +184,20 @@ func TestFullDisk(t *testing.T) {
 	require.ErrorIs(t, err, syscall.ENOSPC)
 	require.ErrorContains(t, err, "after 5 bytes of 11")
 	assert.ErrorContains(t, err, dir)
-	assert.False(t, s.Has(ids.Sum(data)))
-	assert.True(t, s.Has(ids.Sum(old)))
+	assert.False(t, s.Has(ids.SumState(data)))
+	assert.True(t, s.Has(ids.SumState(old)))
 	assert.Len(t, files(t, dir), 1)
 
 	disk.room = 1 << 20
 	disk.syncErr = syscall.EIO
 	err = put(s, blobOf(data), data)
 	assert.ErrorIs(t, err, syscall.EIO, "a blob that could not be made durable")
-	assert.False(t, s.Has(ids.Sum(data)), "a blob that could not be made durable")
+	assert.False(t, s.Has(ids.SumState(data)), "a blob that could not be made durable")
 	assert.Len(t, files(t, dir), 1, "a blob that could not be made durable")
 
 	disk.syncErr = nil
 	require.NoError(t, put(s, blobOf(data), data), "with room again")
-	assert.True(t, s.Has(ids.Sum(data)), "with room again")
+	assert.True(t, s.Has(ids.SumState(data)), "with room again")
 }
 
 // Reads detect corruption, and reopening the store sets the corrupt blob aside.
@@ -210,8 +212,8 @@ func TestCorruption(t *testing.T) {
 		read   string // A substring of the expected error.
 		logged string // A substring of the log after reopening.
 	}{
-		{"flipped", flipped, "has digest", "of 13 bytes has digest " + ids.Sum(flipped).Short()},
-		{"torn", torn, "has 5 bytes, want 13", "of 5 bytes has digest " + ids.Sum(torn).Short()},
+		{"flipped", flipped, "has digest", "of 13 bytes has digest " + ids.SumState(flipped).Short()},
+		{"torn", torn, "has 5 bytes, want 13", "of 5 bytes has digest " + ids.SumState(torn).Short()},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			dir := t.TempDir()
@@ -220,7 +222,7 @@ func TestCorruption(t *testing.T) {
 				require.NoError(t, put(s, blobOf(data), data))
 			}
 
-			d := ids.Sum(bad)
+			d := ids.SumState(bad)
 			partial := d.String() + ".3.tmp"
 			for name, data := range map[string][]byte{d.String(): c.data, partial: {'x'}, "stray": {'x'}} {
 				require.NoError(t, os.WriteFile(filepath.Join(dir, name), data, 0o644))
@@ -235,7 +237,7 @@ func TestCorruption(t *testing.T) {
 			again, err := Open(dir, slog.New(slog.NewTextHandler(&log, nil)))
 			require.NoError(t, err)
 			assert.False(t, again.Has(d), "the reopened store has the corrupt blob")
-			assert.True(t, again.Has(ids.Sum(good)), "the reopened store lacks the good blob")
+			assert.True(t, again.Has(ids.SumState(good)), "the reopened store lacks the good blob")
 
 			for _, want := range []string{c.logged, "stray"} {
 				assert.Containsf(t, log.String(), want, "opened again the store does not log %q", want)
@@ -251,7 +253,7 @@ func TestCorruption(t *testing.T) {
 }
 
 func TestOpenDeletesOnlyItsOwnLeftovers(t *testing.T) {
-	digest := ids.Sum([]byte("blob")).String()
+	digest := ids.SumState([]byte("blob")).String()
 	for name, survives := range map[string]bool{
 		digest + ".12" + partialSuffix: false,
 		digest + corruptSuffix:         false,

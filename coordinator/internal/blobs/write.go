@@ -1,7 +1,6 @@
 package blobs
 
 import (
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"hash"
@@ -36,7 +35,7 @@ func (s *Store) Create(b ids.Blob) (*Writer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("write blob %s: %w", b.Digest.Short(), err)
 	}
-	return &Writer{store: s, blob: b, name: name, file: f, hash: sha256.New()}, nil
+	return &Writer{store: s, blob: b, name: name, file: f, hash: ids.NewStateHash()}, nil
 }
 
 // Write implements io.Writer. Writing past the blob's size returns a *ContentError.

@@ -21,7 +21,7 @@ func TestOnlyACanceledWriteSparesTheReplica(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newTestReplica(t)
-			blob := ids.Blob{Digest: ids.Sum([]byte("state")), Size: 5}
+			blob := ids.Blob{Digest: ids.SumState([]byte("state")), Size: 5}
 			err := r.sync.write(blob, func(io.Writer) error { return test.err })
 			require.ErrorIs(t, err, test.err)
 

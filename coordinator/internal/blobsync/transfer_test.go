@@ -207,7 +207,9 @@ func refused(t *testing.T, what string, err error, code codes.Code, want string)
 // stateOf is a state of size bytes for a step.
 func stateOf(step int64, size int) []byte { return bytes.Repeat([]byte{byte(step)}, size) }
 
-func blobOf(data []byte) ids.Blob { return ids.Blob{Digest: ids.Sum(data), Size: int64(len(data))} }
+func blobOf(data []byte) ids.Blob {
+	return ids.Blob{Digest: ids.SumState(data), Size: int64(len(data))}
+}
 
 // headOf announces the state after a step.
 func headOf(step int64, b ids.Blob) *coordpb.BlobHeader {
@@ -350,7 +352,7 @@ func TestFetchDiscardsCorruptBlob(t *testing.T) {
 	data := stateOf(1, 1000)
 	b := r.put(t, 1, data)
 	r.commit(t, 1, b)
-	_, err := r.fetch(ids.Sum([]byte("other")))
+	_, err := r.fetch(ids.SumState([]byte("other")))
 	assert.Equalf(t, codes.NotFound, status.Code(err), "a blob that is not here: error %v", err)
 
 	data[500] ^= 1

@@ -44,7 +44,7 @@ func JobStarted(id string, j *job.Handle, inline int) (*fsmpb.Entry, error) {
 		e.StateSize = j.InitialBlob.Size
 		e.StateDigest = j.InitialBlob.Digest[:]
 	} else {
-		d := ids.Sum(j.InitialInline)
+		d := ids.SumState(j.InitialInline)
 		e.State = j.InitialInline
 		e.StateDigest = d[:]
 	}

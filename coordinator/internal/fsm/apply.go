@@ -402,7 +402,7 @@ func checkState(state, digest []byte, size int64) (ids.Digest, error) {
 		return d, nil
 	}
 
-	if got := ids.Sum(state); got != d {
+	if got := ids.SumState(state); got != d {
 		return d, reject("state of %d bytes has digest %s, want the entry's %s", len(state), got.Short(), d.Short())
 	}
 	return d, nil

@@ -16,12 +16,12 @@ import (
 func stateAfter(t int64) []byte { return fmt.Appendf(nil, "state %d", t) }
 
 func blob(t int64) ids.Blob {
-	return ids.Blob{Digest: ids.Sum(stateAfter(t)), Size: int64(len(stateAfter(t)))}
+	return ids.Blob{Digest: ids.SumState(stateAfter(t)), Size: int64(len(stateAfter(t)))}
 }
 
 // job starts the queued job named "job".
 func job(total, perEpoch int64) *fsmpb.Entry {
-	d := ids.Sum(stateAfter(0))
+	d := ids.SumState(stateAfter(0))
 	return &fsmpb.Entry{Body: &fsmpb.Entry_JobStarted{JobStarted: &fsmpb.JobStarted{
 		JobId:         "id-job",
 		Spec:          []byte(`{}`),
@@ -80,7 +80,7 @@ func offer(g uint64, t int64) *fsmpb.Entry {
 }
 
 func step(g uint64, t int64) *fsmpb.Entry {
-	state := ids.Sum(stateAfter(t))
+	state := ids.SumState(stateAfter(t))
 	batch := ids.Sum(fmt.Appendf(nil, "batch %d", t))
 	return &fsmpb.Entry{Body: &fsmpb.Entry_StepCommitted{StepCommitted: &fsmpb.StepCommitted{
 		Generation:  g,

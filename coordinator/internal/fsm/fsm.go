@@ -180,7 +180,7 @@ func (m *Machine) Blobs() (list []ids.Blob) {
 	return list
 }
 
-// StateDigest returns the SHA-256 of the committed trainer state.
+// StateDigest returns the BLAKE3 of the committed trainer state.
 func (m *Machine) StateDigest() ids.Digest { return m.stateDigest }
 
 // History chains every committed step's batch and state digests: two runs with the same history saw

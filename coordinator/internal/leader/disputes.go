@@ -230,7 +230,7 @@ func (g *generation) verifiedState() ids.Digest {
 	if status.State == nil {
 		return status.Blob.Digest
 	}
-	return ids.Sum(status.State)
+	return ids.SumState(status.State)
 }
 
 // discardEarlyFailure handles a report that a micro-batch fails with a state that has not been

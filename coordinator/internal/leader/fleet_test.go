@@ -146,7 +146,7 @@ func emptyFleet(t testing.TB, j *job.Handle, n *replica.Node, workers int) *flee
 	go f.waitForLog()
 	t.Cleanup(f.stop)
 	n.View(func(m *fsm.Machine) { f.state, f.step = m.State(), m.Step()+1 })
-	f.digest = ids.Sum(f.state)
+	f.digest = ids.SumState(f.state)
 	return f
 }
 

@@ -147,7 +147,7 @@ func seedMessages() []*coordpb.WorkerMessage {
 
 // makeCurrent puts the current generation, step and state where a message has 1, 1 and "right".
 func (f *fleet) makeCurrent(m *coordpb.WorkerMessage) {
-	digest := ids.Sum(f.state)
+	digest := ids.SumState(f.state)
 	if r := m.GetReport(); r != nil && string(r.StateDigest) == "right" {
 		r.StateDigest = digest[:]
 		if string(r.State) == "right" {

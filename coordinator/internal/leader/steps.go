@@ -338,7 +338,7 @@ func (jr *jobRun) checkUpload(step *stepProgress) error {
 			w, step.number, r.StateDigest)
 	}
 
-	if got := ids.Sum(r.State); string(got[:]) != string(r.StateDigest) {
+	if got := ids.SumState(r.State); string(got[:]) != string(r.StateDigest) {
 		return fmt.Errorf("%s attached a state to step %d with digest %s, but reports %x",
 			w, step.number, got.Short(), r.StateDigest)
 	}

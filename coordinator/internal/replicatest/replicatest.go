@@ -51,7 +51,7 @@ func Commit(t testing.TB, n *replica.Node, entries ...*fsmpb.Entry) {
 // worker.
 func Start(total int64) []*fsmpb.Entry {
 	state := []byte("state 0")
-	d := ids.Sum(state)
+	d := ids.SumState(state)
 	job := &fsmpb.JobStarted{
 		JobId:         "job",
 		Spec:          []byte(`{}`),
@@ -73,7 +73,7 @@ func Start(total int64) []*fsmpb.Entry {
 func Steps(from, to int64, size int) (list []*fsmpb.Entry) {
 	for t := from; t <= to; t++ {
 		state := bytes.Repeat([]byte{byte('A' + t%20)}, size)
-		d := ids.Sum(state)
+		d := ids.SumState(state)
 		b := ids.Sum([]byte{byte(t)})
 		list = append(list, &fsmpb.Entry{Body: &fsmpb.Entry_StepCommitted{StepCommitted: &fsmpb.StepCommitted{
 			Generation:  1,

@@ -60,7 +60,7 @@ func apply(t *testing.T, m *fsm.Machine, e *fsmpb.Entry) {
 func startedMachine(t *testing.T, spec string) *fsm.Machine {
 	t.Helper()
 	state := []byte("state")
-	digest := ids.Sum(state)
+	digest := ids.SumState(state)
 
 	m := fsm.New()
 	apply(t, m, entry.JobQueued("id", "name", []byte(`{}`)))
@@ -83,7 +83,7 @@ func TestResumedJobIsNotSettled(t *testing.T) {
 
 func TestSecondsLeftIgnoresTheHeadFit(t *testing.T) {
 	state := []byte("state")
-	digest := ids.Sum(state)
+	digest := ids.SumState(state)
 	for spec, want := range map[string][]float64{`{}`: {900, 408}, `{"head":{"fit":{"examples":9}}}`: {0, 16}} {
 		m := startedMachine(t, spec)
 		apply(t, m, &fsmpb.Entry{Body: &fsmpb.Entry_GenerationStarted{GenerationStarted: &fsmpb.GenerationStarted{

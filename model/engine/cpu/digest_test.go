@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/internal/gauss"
 	"github.com/dptune/dpt/model/adapter"
@@ -100,7 +101,7 @@ func (r *training) all() (digests [][32]byte) {
 			optim.ClipGlobalNorm(grad, 1)
 			must(optim.NewAdamW(0.01, 1e-5).Update(state, grad, optim.Linear{Total: 3}.Factor(step)))
 		}
-		digests = append(digests, state.Digest(), sha256.Sum256(fmt.Append(nil, losses)))
+		digests = append(digests, sha256.Sum256(must(state.MarshalBinary())), sha256.Sum256(fmt.Append(nil, losses)))
 	}
 
 	for _, method := range []string{prompt.DPT, prompt.PT, prompt.ResPT, prompt.SVD} {

@@ -305,7 +305,7 @@ type JobStarted struct {
 	TotalSteps    int64                  `protobuf:"varint,3,opt,name=total_steps,json=totalSteps,proto3" json:"total_steps,omitempty"`
 	StepsPerEpoch int64                  `protobuf:"varint,4,opt,name=steps_per_epoch,json=stepsPerEpoch,proto3" json:"steps_per_epoch,omitempty"`
 	State         []byte                 `protobuf:"bytes,5,opt,name=state,proto3" json:"state,omitempty"`                                // The initial trainer state; empty if it is a blob.
-	StateDigest   []byte                 `protobuf:"bytes,6,opt,name=state_digest,json=stateDigest,proto3" json:"state_digest,omitempty"` // SHA-256 of the initial trainer state
+	StateDigest   []byte                 `protobuf:"bytes,6,opt,name=state_digest,json=stateDigest,proto3" json:"state_digest,omitempty"` // BLAKE3 of the initial trainer state
 	Patience      int64                  `protobuf:"varint,7,opt,name=patience,proto3" json:"patience,omitempty"`                         // Evaluations without improvement before stopping early; 0 disables it.
 	StateSize     int64                  `protobuf:"varint,8,opt,name=state_size,json=stateSize,proto3" json:"state_size,omitempty"`      // The size in bytes if the state is a blob, and otherwise 0.
 	Blocked       []string               `protobuf:"bytes,9,rep,name=blocked,proto3" json:"blocked,omitempty"`                            // The jobs that this one may overtake, including a running one.
@@ -778,7 +778,7 @@ type StepCommitted struct {
 	Generation     uint64                 `protobuf:"varint,1,opt,name=generation,proto3" json:"generation,omitempty"`
 	Step           int64                  `protobuf:"varint,2,opt,name=step,proto3" json:"step,omitempty"`                                 // Starts at 1.
 	BatchDigest    []byte                 `protobuf:"bytes,3,opt,name=batch_digest,json=batchDigest,proto3" json:"batch_digest,omitempty"` // SHA-256 over the global batch
-	StateDigest    []byte                 `protobuf:"bytes,4,opt,name=state_digest,json=stateDigest,proto3" json:"state_digest,omitempty"` // SHA-256 of the state after the step.
+	StateDigest    []byte                 `protobuf:"bytes,4,opt,name=state_digest,json=stateDigest,proto3" json:"state_digest,omitempty"` // BLAKE3 of the state after the step.
 	State          []byte                 `protobuf:"bytes,5,opt,name=state,proto3" json:"state,omitempty"`                                // Empty if it is a blob, and within earlier.
 	LossSum        float64                `protobuf:"fixed64,6,opt,name=loss_sum,json=lossSum,proto3" json:"loss_sum,omitempty"`           // Summed over the target tokens of the global batch.
 	Tokens         int64                  `protobuf:"varint,7,opt,name=tokens,proto3" json:"tokens,omitempty"`                             // The number of target tokens in the global batch.
@@ -959,7 +959,7 @@ type StateOffered struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Generation    uint64                 `protobuf:"varint,1,opt,name=generation,proto3" json:"generation,omitempty"` // The generation that computed the state.
 	Step          int64                  `protobuf:"varint,2,opt,name=step,proto3" json:"step,omitempty"`
-	Digest        []byte                 `protobuf:"bytes,3,opt,name=digest,proto3" json:"digest,omitempty"` // SHA-256 of the state
+	Digest        []byte                 `protobuf:"bytes,3,opt,name=digest,proto3" json:"digest,omitempty"` // BLAKE3 of the state
 	Size          int64                  `protobuf:"varint,4,opt,name=size,proto3" json:"size,omitempty"`    // In bytes.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1564,7 +1564,7 @@ type JobEnded struct {
 	Step          int64                  `protobuf:"varint,5,opt,name=step,proto3" json:"step,omitempty"`      // Committed steps.
 	TotalSteps    int64                  `protobuf:"varint,6,opt,name=total_steps,json=totalSteps,proto3" json:"total_steps,omitempty"`
 	Spec          []byte                 `protobuf:"bytes,7,opt,name=spec,proto3" json:"spec,omitempty"`                                  // Resolved settings; empty if the job never ran.
-	StateDigest   []byte                 `protobuf:"bytes,8,opt,name=state_digest,json=stateDigest,proto3" json:"state_digest,omitempty"` // SHA-256 of the final trainer state.
+	StateDigest   []byte                 `protobuf:"bytes,8,opt,name=state_digest,json=stateDigest,proto3" json:"state_digest,omitempty"` // BLAKE3 of the final trainer state.
 	Seconds       float64                `protobuf:"fixed64,9,opt,name=seconds,proto3" json:"seconds,omitempty"`                          // The total time of committed steps and evaluations.
 	Evaluations   []*EvaluationCommitted `protobuf:"bytes,10,rep,name=evaluations,proto3" json:"evaluations,omitempty"`
 	Majority      []byte                 `protobuf:"bytes,11,opt,name=majority,proto3" json:"majority,omitempty"` // The majority class's metrics as JSON, if any.
@@ -1704,7 +1704,7 @@ type Snapshot struct {
 	Members         []*Member              `protobuf:"bytes,4,rep,name=members,proto3" json:"members,omitempty"`                                  // By rank.
 	Step            int64                  `protobuf:"varint,5,opt,name=step,proto3" json:"step,omitempty"`                                       // The number of committed steps.
 	State           []byte                 `protobuf:"bytes,6,opt,name=state,proto3" json:"state,omitempty"`                                      // The trainer state after step; empty if it is a blob.
-	StateDigest     []byte                 `protobuf:"bytes,7,opt,name=state_digest,json=stateDigest,proto3" json:"state_digest,omitempty"`       // SHA-256 of the trainer state
+	StateDigest     []byte                 `protobuf:"bytes,7,opt,name=state_digest,json=stateDigest,proto3" json:"state_digest,omitempty"`       // BLAKE3 of the trainer state
 	HistoryDigest   []byte                 `protobuf:"bytes,8,opt,name=history_digest,json=historyDigest,proto3" json:"history_digest,omitempty"` // A hash chain over the committed steps.
 	BestStep        int64                  `protobuf:"varint,9,opt,name=best_step,json=bestStep,proto3" json:"best_step,omitempty"`
 	BestScore       float64                `protobuf:"fixed64,10,opt,name=best_score,json=bestScore,proto3" json:"best_score,omitempty"`
