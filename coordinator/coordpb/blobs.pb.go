@@ -25,7 +25,7 @@ const (
 
 type FetchBlob struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
-	Digest []byte                 `protobuf:"bytes,1,opt,name=digest,proto3" json:"digest,omitempty"` // SHA-256 of the blob
+	Digest []byte                 `protobuf:"bytes,1,opt,name=digest,proto3" json:"digest,omitempty"` // BLAKE3 of the blob
 	// Extends this worker's deadlines during the transfer. Empty for a replica.
 	WorkerId      string `protobuf:"bytes,2,opt,name=worker_id,json=workerId,proto3" json:"worker_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
