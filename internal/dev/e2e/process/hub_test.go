@@ -134,6 +134,22 @@ func TestSweepFromHub(t *testing.T) {
 	assert.NotContains(t, p.stderr.String(), "no coordinator available", "the sweep printed")
 }
 
+func TestWorkerGetsItsModelFromTheHub(t *testing.T) {
+	t.Parallel()
+	files := map[string][]byte{}
+	for _, name := range []string{"config.json", "tokenizer_config.json", "model.safetensors"} {
+		files[name] = testutil.ReadFile(t, tinyModel, name)
+	}
+
+	job := smallJob(t.TempDir(), "--listen", "127.0.0.1:0", "--steps", "1", "--model", tinyModel)
+	coordinator := start(t, "dpt-coord", job...)
+	env := []string{"HF_HOME=" + t.TempDir(), "HF_ENDPOINT=" + hubtest.New(t, files).URL}
+	worker := startIn(t, env, "dpt-worker", "--coord", workerAddrOf(t, coordinator), "--model", "o/n")
+	worker.mustEnd(0)
+	coordinator.mustEnd(0)
+	assert.Contains(t, worker.stderr.String(), "models--o--n")
+}
+
 // safetensors encodes tensors in the safetensors format.
 func safetensors(t *testing.T, tensors []checkpoint.Tensor) []byte {
 	t.Helper()
