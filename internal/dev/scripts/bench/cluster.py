@@ -10,6 +10,7 @@ import contextlib
 import dataclasses
 import datetime
 import functools
+import hashlib
 import itertools
 import json
 import os
@@ -23,7 +24,7 @@ import sys
 import tempfile
 import time
 
-from bench.hosts import BIN, REPLICAS, ROOT, Cluster, Link, address
+from bench.hosts import BIN, REPLICAS, ROOT, Cluster, Link, address, cpu_seconds, model_digest
 
 RESULTS = ROOT / "docs/results/cluster"
 MODEL = "google-t5/t5-base"
@@ -59,7 +60,7 @@ EXTRA_WORKERS = {
 DIM, PROMPT_LENGTH, RANK, LORA_PARAMETERS = 768, 20, 8, 884_736
 SUBLAYERS, PER_LAYER_LENGTH, PER_LAYER_RANK = 36, 32, 16
 
-# The method "slow-link" is per-layer DPT with the prompts that docs/how-to/methods.md recommends for slow links.
+# The method "slow-link" is per-layer DPT with smaller prompts, whose steps are faster but learn less.
 SLOW_LINK_LENGTH, SLOW_LINK_RANK = 10, 4
 PER_LAYER_METHODS = "per-layer", "slow-link"
 
@@ -76,6 +77,7 @@ HEADLINE = [
 # spread of the prompt vectors' gradients, an element takes as many bits on the wire as a real one.
 ENCODER_BACKWARD_SHARE = 0.3
 SPREAD = 1.6
+PER_LAYER_SHAPE = [f"-bench.share={ENCODER_BACKWARD_SHARE}", f"-bench.spread={SPREAD}"]
 
 # These flags make RTE a user's own generation task, for which per-layer DPT is the default.
 RTE_COLUMNS = ["--text-column=premise", "--text-column=hypothesis", "--target-column=label"]
@@ -102,6 +104,14 @@ def rte_job(args, method, model=MODEL):
     return [f"--model={model_dir(model)}", *task, "--eval-every=-1"]
 
 
+def default_job(args, task):
+    """Returns the flags of the default job on a task of SuperGLUE.
+
+    Early stopping is off, because a delay's scores are arbitrary and would end the job at any step.
+    """
+    return [f"--model={model_dir(MODEL)}", f"--data={args.superglue}", f"--task={task}", "--patience=0"]
+
+
 def read_lines(path):
     return [json.loads(line) for line in path.read_text().splitlines()]
 
@@ -119,10 +129,14 @@ def traffic(records):
             "upload_bytes": round(statistics.mean(r["upload_bytes"] for r in records))}
 
 
+def messages(log, text):
+    return [line for line in log if line["msg"] == text]
+
+
 def run_real_workers(job_flags, workers, steps):
     """Trains with real single-threaded workers on loopback.
 
-    Returns the steps' records, the first worker's log line for each pass, and the traffic.
+    Returns the steps' records, the first worker's log lines, and the traffic.
     """
     with contextlib.ExitStack() as stack:
         out = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory()))
@@ -139,21 +153,40 @@ def run_real_workers(job_flags, workers, steps):
         if coordinator.wait() != 0:
             raise SystemExit(f"the coordinator failed with status {coordinator.returncode}")
 
-        passes = [line for line in read_lines(out / "0") if line["msg"] == "step computed"]
+        log = read_lines(out / "0")
         parameters = json.loads((out / "run/job.json").read_text())["settings"]["trainable_parameters"]
         records = read_lines(out / "run/metrics.jsonl")
         typical = records[len(records) // 2:]  # The first steps keep more bits.
-        return records, passes, {"parameters": parameters, **traffic(typical)}
+        return records, log, {"parameters": parameters, **traffic(typical)}
 
 
 def calibrate(args, method):
-    """Fits the time of a real pass to a fixed cost and a cost per token, minimizing the relative error."""
+    """Measures real passes of a training method, or of DPT's evaluations."""
+    if method == "evaluation":
+        return calibrate_evaluation(args)
+
     passes = []
     for batch_size, steps in (1, 25), (4, 7), (16, 4):
-        _, measured, _ = run_real_workers([*rte_job(args, method), f"--batch-size={batch_size}"], 1, steps)
-        # The first pass allocates memory.
-        passes += [[line["tokens"], round(1000 * line["gradient_seconds"], 1)] for line in measured[1:]]
+        _, log, _ = run_real_workers([*rte_job(args, method), f"--batch-size={batch_size}"], 1, steps)
+        measured = messages(log, "step computed")[1:]  # The first pass allocates memory.
+        passes += [[line["tokens"], round(1000 * line["gradient_seconds"], 1)] for line in measured]
+    return {"method": method, **fit_passes(passes)}
 
+
+def calibrate_evaluation(args):
+    """Measures evaluations of several sizes, and the time that a worker takes to load the model."""
+    passes, loads = [], []
+    for task, examples in ("cb", 1), ("rte", 2), ("cb", 4), ("rte", 9), ("cb", 16):
+        flags = ["--batch-size=1", "--eval-every=1", f"--max-eval-samples={examples}"]
+        _, log, _ = run_real_workers([*default_job(args, task), *flags], 1, 3)
+        measured = [line for line in messages(log, "chunks evaluated") if line["step"] > 0]
+        passes += [[line["tokens"], round(1000 * line["seconds"], 1)] for line in measured]
+        loads += [line["seconds"] for line in messages(log, "backbone loaded")]
+    return {"method": "evaluation", "load_s": statistics.median(loads), **fit_passes(passes)}
+
+
+def fit_passes(passes):
+    """Fits the times of passes to a fixed cost and a cost per token, minimizing the relative error."""
     def weighted(term):
         return sum(term(tokens, ms) / ms**2 for tokens, ms in passes)
 
@@ -162,8 +195,7 @@ def calibrate(args, method):
     mean_ms = weighted(lambda tokens, ms: ms) / total
     covariance = weighted(lambda tokens, ms: (tokens - mean_tokens) * (ms - mean_ms))
     token_ms = covariance / weighted(lambda tokens, ms: (tokens - mean_tokens) ** 2)
-    return {"method": method, "pass_ms": round(mean_ms - token_ms * mean_tokens, 1), "token_ms": round(token_ms, 3),
-            "passes": passes}
+    return {"pass_ms": round(mean_ms - token_ms * mean_tokens, 1), "token_ms": round(token_ms, 3), "passes": passes}
 
 
 def measure_shape(args, model):
@@ -172,10 +204,15 @@ def measure_shape(args, model):
     The share of a pass that follows the decoder's backward pass is that of one example on MODEL. The
     bytes are those of 16 real workers, for which the given model must be small enough.
     """
-    _, passes, _ = run_real_workers([*rte_job(args, "per-layer"), "--batch-size=1"], 1, 25)
+    _, log, _ = run_real_workers([*rte_job(args, "per-layer"), "--batch-size=1"], 1, 25)
+    passes = messages(log, "step computed")
     shares = [round(line["overlapped_seconds"] / line["gradient_seconds"], 3) for line in passes[1:]]
     _, _, sent = run_real_workers([*rte_job(args, "per-layer", model), "--allreduce=direct"], 16, STEPS + 1)
     return {"model": model, "shares": shares, **sent}
+
+
+def latest_fit(args, method):
+    return [c for c in read_lines(args.out / "calibration.jsonl") if c["method"] == method][-1]
 
 
 def calibration_of(args, method):
@@ -186,7 +223,7 @@ def calibration_of(args, method):
         share = SLOW_LINK_LENGTH / PER_LAYER_LENGTH
         return {cost: plain[cost] + share * (default[cost] - plain[cost]) for cost in plain}
 
-    fit = [c for c in read_lines(args.out / "calibration.jsonl") if c["method"] == method][-1]
+    fit = latest_fit(args, method)
     return {cost: fit.get(cost, 0) for cost in ("pass_ms", "token_ms", "micro_ms")}
 
 
@@ -257,15 +294,13 @@ def measure_scaling(args, method, network, workers, system, extra=""):
             # The job is longer than the measurement, so that its last commit is not measured.
             cluster.start_replicas([*rte_job(args, method), f"--steps={STEPS + 1}", f"--nodes={len(members)}",
                                     f"--allreduce={system}"])
-            shape = []
-            if method in PER_LAYER_METHODS:
-                shape = [f"-bench.share={ENCODER_BACKWARD_SHARE}", f"-bench.spread={SPREAD}"]
+            shape = PER_LAYER_SHAPE if method in PER_LAYER_METHODS else []
             for rank, (_, slowdown) in enumerate(members):
                 cluster.start_worker(rank, model_dir(MODEL), slowdown * calibration["pass_ms"],
                                      slowdown * calibration["token_ms"], slowdown * calibration["micro_ms"], shape)
         *_, records = cluster.follow(steps)
         if args.log:
-            print((cluster.dir / "log").read_text(), file=sys.stderr)
+            print(cluster.read_log(), file=sys.stderr)
 
     first, last = records[0], records[-1]
     return {
@@ -274,6 +309,97 @@ def measure_scaling(args, method, network, workers, system, extra=""):
         "cores": round((last["cpu"] - first["cpu"]) / max(last["time"] - first["time"], 0.1), 2),
         "steps_ms": [round(1000 * r["seconds"] / dilation) for r in records], **traffic(records[-16:]),
     }
+
+
+def start_job(cluster, args, task, cached=True):
+    """Starts all processes of a default job, and returns the time at which it began."""
+    training, evaluation = latest_fit(args, "dpt"), latest_fit(args, "evaluation")
+    delays = [f"-bench.load={evaluation['load_s']}s", f"-bench.eval-pass={evaluation['pass_ms']}ms",
+              f"-bench.eval-token={evaluation['token_ms']}ms"]
+    workers = len(cluster.links) - REPLICAS
+    model_digest(model_dir(MODEL))  # Only the benchmark needs this, so it is cached before the clock starts.
+
+    began = time.monotonic()
+    cluster.start_replicas([*default_job(args, task), f"--nodes={workers}"])
+    for rank in range(workers):
+        cache = [] if cached else [f"-bench.cache={cluster.dir}/cache{rank}"]
+        cluster.start_worker(rank, model_dir(MODEL), training["pass_ms"], training["token_ms"], flags=delays + cache)
+    return began
+
+
+def evaluated_tokens(cluster):
+    """Returns the tokens of each pass of an evaluation so far. A job's first pass is one of them."""
+    return [int(tokens) for tokens in re.findall(r"evaluating (\d+) tokens", cluster.read_log())]
+
+
+def measure_start(args, workers, uplink_mbit):
+    """Measures the time until the first pass if every worker must download the model.
+
+    The links have no delay, because the router in user space cannot carry 1 Gbit/s.
+    """
+    replica = Link(down_mbit=LAN.down_mbit, up_mbit=int(uplink_mbit))
+    with Cluster([replica] * REPLICAS + [dataclasses.replace(WAN, delay_ms=0)] * int(workers)) as cluster:
+        began = start_job(cluster, args, "cb", cached=False)
+        first_pass = cluster.wait_until(lambda: evaluated_tokens(cluster))
+        if args.log:
+            print(cluster.read_log(), file=sys.stderr)
+    return {"version": version(), "workers": int(workers), "uplink_mbit": int(uplink_mbit),
+            "start_s": round(first_pass - began, 1)}
+
+
+def serial_delays(args, task, steps, evaluations, tokens_evaluated):
+    """Returns the sums of a job's delays, which a single worker would need at least."""
+    def seconds(method, passes, tokens):
+        fit = latest_fit(args, method)
+        return round((passes * fit["pass_ms"] + tokens * fit["token_ms"]) / 1000, 1)
+
+    batches = subprocess.check_output([BIN / "dpt", "data", "batches", *default_job(args, task), f"--count={steps}"])
+    tokens = sum(PROMPT_LENGTH + len(e["source"]) + len(e["target"]) for e in map(json.loads, batches.splitlines()))
+    return {"steps_s": seconds("dpt", steps, tokens),
+            "evaluations_s": seconds("evaluation", evaluations, tokens_evaluated)}
+
+
+def measure_job(args, task, workers):
+    """Measures a default job on the WAN, from the first command until a replica has written the adapter and exited."""
+    replica = dataclasses.replace(LAN, delay_ms=WAN.delay_ms)
+    with Cluster([replica] * REPLICAS + [WAN] * int(workers)) as cluster:
+        began = start_job(cluster, args, task)
+        first_pass = cluster.wait_until(lambda: evaluated_tokens(cluster))
+        ended = cluster.wait_for_exit()
+        if args.log:
+            print(cluster.read_log(), file=sys.stderr)
+
+        steps = read_lines(cluster.dir / "out0/metrics.jsonl")
+        baseline = json.loads((cluster.dir / "out0/job.json").read_text())["untuned_evaluation"]
+        evaluations = [baseline, *read_lines(cluster.dir / "out0/eval.jsonl")]
+        tokens = sum(evaluated_tokens(cluster))
+
+    return {
+        "version": version(), "task": task, "workers": int(workers), "steps": len(steps),
+        "evaluations": len(evaluations), "start_s": round(first_pass - began, 1), "total_s": round(ended - began, 1),
+        "steps_s": round(sum(r["seconds"] for r in steps), 1),
+        "evaluations_s": round(sum(r["seconds"] for r in evaluations), 1),
+        "serial": serial_delays(args, task, len(steps), len(evaluations), tokens),
+        "digest": steps[-1]["state_digest"][:16],
+        "scores": fingerprint([(r["loss"], r["metrics"]) for r in evaluations]),
+    }
+
+
+def fingerprint(values):
+    return hashlib.sha256(json.dumps(values).encode()).hexdigest()[:16]
+
+
+def measure_cpu(args, method):
+    """Measures the CPU time of one of 16 workers outside the model, including its start."""
+    workers, steps = 16, 24
+    with Cluster([LAN] * (REPLICAS + workers)) as cluster:
+        cluster.start_replicas([*rte_job(args, method), f"--steps={steps}", f"--nodes={workers}",
+                                f"--min-nodes={workers}", "--allreduce=direct"])
+        shape = PER_LAYER_SHAPE if method in PER_LAYER_METHODS else []
+        pids = [cluster.start_worker(rank, model_dir(MODEL), flags=shape).pid for rank in range(workers)]
+        *_, records = cluster.follow(steps)
+        return {"version": version(), "method": method, "norms": fingerprint([r["grad_norm"] for r in records]),
+                "step_ms": round(1000 * cpu_seconds(pids) / workers / steps, 1)}
 
 
 def write_placeholder(directory):
@@ -339,7 +465,10 @@ def measure_preemption(args, system, kills):
 
 # Each benchmark has a function and the format of its cells.
 BENCHMARKS = {
-    "calibration": (calibrate, "dpt|lora"),
+    "calibration": (calibrate, "dpt|lora|evaluation"),
+    "job": (measure_job, "TASK:WORKERS"),
+    "start": (measure_start, "WORKERS:COORDINATOR_MBIT"),
+    "cpu": (measure_cpu, "dpt|per-layer|lora"),
     "shape": (measure_shape, "MODEL"),
     "scaling": (measure_scaling, f"headline, or dpt|per-layer|slow-link|lora:{'|'.join(NETWORKS)}:WORKERS:"
                                  f"auto|ring|direct|ddp|ddp-fp16|ddp-powersgd[:{'|'.join(EXTRA_WORKERS)}]"),
@@ -353,9 +482,9 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("benchmark", choices=BENCHMARKS)
     parser.add_argument("cells", nargs="+", help=f"measure {formats}; each field may be a comma-separated list")
-    parser.add_argument("--superglue", default="superglue", help="read RTE from this directory")
+    parser.add_argument("--superglue", default="superglue", help="read SuperGLUE from this directory")
     parser.add_argument("--minutes", type=int, default=3, help="set the length of a preemption run")
-    parser.add_argument("--log", action="store_true", help="print the log of each scaling run")
+    parser.add_argument("--log", action="store_true", help="print the log of each run of scaling, job or start")
     parser.add_argument("--out", type=pathlib.Path, default=RESULTS, help="append the results in this directory")
     args = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))

@@ -68,6 +68,16 @@ def model_digest(model):
     return output.split()[0]
 
 
+def cpu_seconds(pids):
+    """Returns the CPU time of some processes so far."""
+    ticks = 0
+    for pid in pids:
+        with contextlib.suppress(FileNotFoundError):
+            fields = pathlib.Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
+            ticks += int(fields[11]) + int(fields[12])
+    return ticks / os.sysconf("SC_CLK_TCK")
+
+
 class Cluster(contextlib.ExitStack):
     """Owns one network namespace per link, and the processes that run in them.
 
@@ -78,7 +88,8 @@ class Cluster(contextlib.ExitStack):
     def __init__(self, links):
         super().__init__()
         self.links = links
-        self.pids = []
+        self.pids = []  # These are the replicas and the workers, without the router.
+        self.replicas = []
         self.dir = pathlib.Path(self.enter_context(tempfile.TemporaryDirectory()))
         self.log = self.enter_context(open(self.dir / "log", "a"))
 
@@ -147,10 +158,11 @@ class Cluster(contextlib.ExitStack):
                         *map(address, range(len(self.links)))], check=True, capture_output=True)
         peers = ",".join(f"c{i}={address(i)}:7071" for i in range(REPLICAS))
         for i in range(REPLICAS):
-            self.start(i, [
+            replica = self.start(i, [
                 BIN / "dpt-coord", f"--id=c{i}", f"--peers={peers}", f"--listen={address(i)}:7070",
                 f"--tls-cert={certs}/{address(i)}.pem", f"--tls-key={certs}/{address(i)}-key.pem",
                 f"--tls-ca={certs}/ca.pem", f"--out={self.dir}/out{i}", *job_flags])
+            self.replicas.append(replica)
 
     def start_worker(self, rank, model, pass_ms=0, token_ms=0, micro_batch_ms=0, flags=()):
         """Starts a worker whose passes take a fixed time, plus a time per token and per micro-batch."""
@@ -170,16 +182,22 @@ class Cluster(contextlib.ExitStack):
             lines = path.read_text().split("\n")[:-1] if path.exists() else []
             for line in lines[len(records):]:
                 latest = time.monotonic()
-                records.append(json.loads(line) | {"time": latest, "cpu": self.cpu_seconds()})
+                records.append(json.loads(line) | {"time": latest, "cpu": cpu_seconds(self.pids)})
             if time.monotonic() > latest + timeout:
-                raise SystemExit(f"no step for {timeout} s:\n" + (self.dir / "log").read_text()[-4000:])
+                raise SystemExit(f"no step for {timeout} s:\n" + self.read_log()[-4000:])
             yield records[:steps]
 
-    def cpu_seconds(self):
-        """Returns the CPU time of the replicas and the workers so far. It excludes the router."""
-        ticks = 0
-        for pid in self.pids:
-            with contextlib.suppress(FileNotFoundError):
-                fields = pathlib.Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
-                ticks += int(fields[11]) + int(fields[12])
-        return ticks / os.sysconf("SC_CLK_TCK")
+    def read_log(self):
+        return (self.dir / "log").read_text()
+
+    def wait_until(self, condition):
+        """Returns the time at which a condition becomes true, or exits if a replica fails."""
+        while not condition():
+            if any(replica.poll() for replica in self.replicas):
+                raise SystemExit("a replica failed:\n" + self.read_log()[-4000:])
+            time.sleep(0.2)
+        return time.monotonic()
+
+    def wait_for_exit(self):
+        """Returns the time at which the first replica, whose outputs are in out0, has finished."""
+        return self.wait_until(lambda: self.replicas[0].poll() == 0)
