@@ -58,7 +58,8 @@ func (m *matrix) weightsOf(j int) []int32 { return m.weights[j*(j-1)/2:][:j] }
 func (m *matrix) toResiduals() {
 	kernels.Transpose(m.byColumn, m.elements, m.rows, m.columns)
 	m.fit()
-	for j := range m.columns {
+	copy(m.residuals, m.column(0)) // Nothing predicts the first column, which is often the only one.
+	for j := 1; j < m.columns; j++ {
 		column := m.column(j)
 		residuals := m.residuals[j*m.rows:][:m.rows]
 		for i, p := range m.predict(j) {
@@ -69,7 +70,8 @@ func (m *matrix) toResiduals() {
 
 // fromResiduals is the inverse of toResiduals.
 func (m *matrix) fromResiduals() {
-	for j := range m.columns {
+	copy(m.column(0), m.residuals)
+	for j := 1; j < m.columns; j++ {
 		column := m.column(j)
 		residuals := m.residuals[j*m.rows:][:m.rows]
 		for i, p := range m.predict(j) {

@@ -115,6 +115,22 @@ func toMultiples(multiples []int32, words []word) (shift uint8, ok bool) {
 	return shift, lost == 0
 }
 
+// fromMultiples is the inverse of toMultiples.
+func fromMultiples(words []word, multiples []int32, shift uint8) {
+	words = words[:len(multiples)]
+	unit := shiftedLeft(1, uint(shift))
+	if shift >= 64 {
+		for i, v := range multiples {
+			words[i] = word{hi: uint64(v) * unit.hi}
+		}
+		return
+	}
+
+	for i, v := range multiples {
+		words[i] = unit.times(int64(v))
+	}
+}
+
 // unpack decodes the run at the start of data, whose header is valid, into words. It returns the
 // remaining data, or an error unless the codes fill the run exactly.
 func (m *matrix) unpack(words []word, data []byte) (rest []byte, _ error) {
@@ -130,12 +146,9 @@ func (m *matrix) unpack(words []word, data []byte) (rest []byte, _ error) {
 
 	m.fromResiduals()
 	for i, shift := range shifts {
-		unit := shiftedLeft(1, uint(shift))
 		lo := i * RoundingBlock
-		block := words[lo:min(lo+RoundingBlock, len(words))]
-		for j, v := range m.elements[lo:][:len(block)] {
-			block[j] = unit.times(int64(v))
-		}
+		hi := min(lo+RoundingBlock, len(words))
+		fromMultiples(words[lo:hi], m.elements[lo:hi], shift)
 	}
 	return data[runSize(data):], nil
 }
