@@ -61,4 +61,15 @@
 // A prediction that matches no label is incorrect. For f1a it counts as the opposite of the true
 // label, as in T5's evaluation code. Rows of free text with the same input are scored as one
 // example with several references.
+//
+// # Source files
+//
+//   - Defining a task: config.go, task.go, registry.go, template.go, pattern.go and limits.go.
+//   - Inferring one from columns: infer.go, infer_labels.go and language.go.
+//   - Finding and reading a split: open.go, zip.go, find.go, file.go and split.go.
+//   - Turning rows into examples: row.go, build.go, pair.go, target.go, references.go, labels.go and
+//     multilabel.go, and for chats conversation.go and message.go.
+//   - The training set and its warnings: training.go and findings.go.
+//   - Scoring: metric_table.go, metrics.go, score.go, items.go, baseline.go and report.go.
+//   - The rules of single SuperGLUE tasks: superglue_*.go.
 package dataset

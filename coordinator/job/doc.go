@@ -4,4 +4,18 @@
 //
 // A Job is passive: the coordinator assigns its batches to workers and commits their results.
 // Within one numerics class, jobs with equal specs produce bitwise-identical results.
+//
+// # Source files
+//
+//   - What a job is: settings.go, spec.go, job.go and taskconfigs.go. request.go encodes settings for
+//     the queue, and adapter.go, rounding.go and state.go derive properties from them.
+//   - Before loading: names.go, inspect.go, roots.go and checkfiles.go.
+//   - Loading: load.go lists the stages. They read the data (data.go, splits.go), check it (tokens.go,
+//     notices.go), fit sizes to it (fit_data.go, budget.go, microbatch.go, workload.go) and create the
+//     initial state (initial.go).
+//   - Batches: plan.go, prefetch.go, and fit.go for the fit of a head.
+//   - Evaluation: eval.go and eval_budget.go.
+//   - Results: export.go, modelfiles.go and outputs.go.
+//   - The coordinator's access to a job, which may be in a subprocess: handle.go, service.go,
+//     process.go and cache.go.
 package job
