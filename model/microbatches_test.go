@@ -83,7 +83,7 @@ func checkStages(t *testing.T, dir string, o Options, microBatches [][]Pair) {
 	o.MaxMemory = 0
 	b := openWith(t, dir, o)
 	options := adapter.Options{Method: "dpt", PromptLength: 3, Bottleneck: 2, PromptLayers: adapter.LayersAll}
-	a, err := options.Resolve(b.Base(), nil, 0)
+	a, err := options.Build(b.Base(), nil, 0)
 	require.NoError(t, err)
 	w, err := a.Weights(randomPrompt(1, a.Size()))
 	require.NoError(t, err)

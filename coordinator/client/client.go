@@ -3,6 +3,8 @@
 // A [Client] sends every request to the current raft leader. It follows redirects, relays through a
 // follower if the leader's address is unreachable, and retries during elections. It learns the
 // other replicas' addresses from each response, so one address is enough.
+//
+// See [github.com/dptune/dpt/worker/train] for an introduction to the Go API.
 package client
 
 import (

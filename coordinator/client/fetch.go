@@ -36,8 +36,8 @@ const fetchAttempts = 20
 
 // Fetch downloads the output files of a completed job to dir and verifies their SHA-256 digests. It
 // skips files that are already present and resumes partial ones. It replaces only the files of an
-// earlier Fetch, and returns an [*owned.ForeignError] before it starts if another one is in the
-// way. onProgress may be nil.
+// earlier Fetch, and fails before it starts if any other file is in the way. onProgress
+// may be nil.
 //
 // Of a job that has not ended, it downloads only the best adapter so far.
 func (c *Client) Fetch(ctx context.Context, name, dir string, onProgress func(FetchProgress)) (FetchProgress, error) {

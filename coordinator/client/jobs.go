@@ -28,7 +28,7 @@ func (c *Client) Submit(ctx context.Context, name string, s job.Settings) (*coor
 }
 
 // Inspect describes a model, an adapter or data on the coordinator's machine. Use it as
-// settings.Loader.InspectRemote.
+// resolver.Loader.InspectRemote.
 func (c *Client) Inspect(ctx context.Context, files job.Files) (job.Description, error) {
 	request := &coordpb.InspectFiles{Model: files.Model, Adapter: files.Adapter}
 	if files.Data != nil {

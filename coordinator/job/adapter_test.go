@@ -10,30 +10,33 @@ import (
 
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/modeltest"
 )
 
 func TestInvalidAdapterSettings(t *testing.T) {
 	for want, edit := range map[string]func(*job.Settings){
 		"lm with method ft": func(s *job.Settings) {
 			s.Head = job.HeadLinear
-			s.Method = adapter.MethodFull
+			s.HeadLR = 0.005
+			modeltest.SetMethod(&s.Options, adapter.MethodFull)
 		},
 		"lm for several tasks": func(s *job.Settings) {
 			s.Head = job.HeadLinear
+			s.HeadLR = 0.005
 			s.Task = "cb,rte"
 		},
 		"generates text": func(s *job.Settings) {
-			s.Method = adapter.MethodHead
+			modeltest.SetMethod(&s.Options, adapter.MethodHead)
 			s.Task = "record"
 		},
 		"trains nothing else": func(s *job.Settings) {
-			s.Method = adapter.MethodHead
+			modeltest.SetMethod(&s.Options, adapter.MethodHead)
 			s.Head = job.HeadLM
 		},
 		"without a linear head": func(s *job.Settings) { s.ClassWeights = "balanced" },
 		"the method is lora":    func(s *job.Settings) { s.LoRARank = 4 },
 		`module "q_proj"`: func(s *job.Settings) {
-			s.Method = adapter.MethodLoRA
+			modeltest.SetMethod(&s.Options, adapter.MethodLoRA)
 			s.LoRATargets = "q_proj"
 		},
 	} {
@@ -49,6 +52,7 @@ func TestHeadIsFittedOnDistinctExamplesWithBalancedWeights(t *testing.T) {
 	s.Task = "cb"
 	s.Shots = 50
 	s.Head = job.HeadLinear
+	s.HeadLR = 0.005
 	s.ClassWeights = "balanced"
 	j, err := job.Load(s, slog.Default())
 	require.NoError(t, err)

@@ -112,7 +112,7 @@ func defaultSpec(t *testing.T, modelName, task, method string, tokens int) job.S
 	require.NoError(t, err)
 
 	request := resolver.Request{Model: modelName, Data: "data", Task: task, Method: method}
-	inputs := resolver.Inputs{Family: shape.family}
+	inputs := resolver.Inputs{Family: shape.family, LoRATargets: arch.Info().DefaultTargets}
 	if task == "" {
 		columns := resolver.Columns{Text: []string{"text"}, Target: "target"}
 		config := dataset.TaskConfig{Name: "custom", Source: "{text}", Answer: "{target}"}

@@ -18,17 +18,17 @@ import (
 
 // These are the values of Settings.Mixture.
 const (
-	// mixProportional samples tasks in proportion to their sizes, capped at MixtureLimit.
-	mixProportional = "proportional"
+	// MixProportional samples tasks in proportion to their sizes, capped at MixtureLimit.
+	MixProportional = "proportional"
 	// mixEqual samples all tasks equally.
 	mixEqual = "equal"
 )
 
 // Mixtures are the values of Settings.Mixture.
-var Mixtures = []string{mixProportional, mixEqual}
+var Mixtures = []string{MixProportional, mixEqual}
 
-// defaultMixtureLimit matches the DPT reference implementation.
-const defaultMixtureLimit = 1 << 18
+// DefaultMixtureLimit matches the DPT reference implementation.
+const DefaultMixtureLimit = 1 << 18
 
 // training is the training split of one task, or a mixture of several.
 type training struct {
@@ -162,9 +162,9 @@ func (j *Job) loadData(settings *Settings, logger *slog.Logger) (*training, erro
 
 	// The mixture defaults apply only to multi-task jobs.
 	if len(tasks) > 1 {
-		t.mixture = cmp.Or(s.Mixture, mixProportional)
-		if t.mixture == mixProportional {
-			t.limit = cmp.Or(s.MixtureLimit, defaultMixtureLimit)
+		t.mixture = cmp.Or(s.Mixture, MixProportional)
+		if t.mixture == MixProportional {
+			t.limit = cmp.Or(s.MixtureLimit, DefaultMixtureLimit)
 		}
 	}
 	return t, nil

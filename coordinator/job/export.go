@@ -134,7 +134,7 @@ func metadataOf(spec Spec, step ids.Step) (map[string]string, error) {
 		metadata["truncation"] = "end"
 	}
 	metadata["decoding"] = string(objective.Select(tasks[0], spec.Head != nil))
-	metadata["method"] = spec.Method
+	metadata[adapter.MethodKey] = spec.Method
 	metadata["model_digest"] = spec.ModelDigest
 	if spec.Model != "" {
 		metadata["base_model"] = hub.NameOf(spec.Model)

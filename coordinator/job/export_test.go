@@ -48,7 +48,7 @@ func SpecOfShape(s Settings, base adapter.Base, sample []nn.Pair) (Spec, error) 
 		s.FitHead = false // The fit is one step, with a cost of its own.
 	}
 
-	a, err := s.Resolve(base, classes, s.LR)
+	a, err := s.Build(base, classes, s.LR)
 	if err != nil {
 		return Spec{}, err
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/internal/jobtest"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/model/modeltest"
 )
 
 // TestFewShotDrawsAreTheSameForAllMethods checks that the sampled examples and batches depend on
@@ -27,7 +28,7 @@ func TestFewShotDrawsAreTheSameForAllMethods(t *testing.T) {
 			for _, method := range []string{"dpt", "pt", "respt"} {
 				j := jobtest.Load(t, func(s *job.Settings) {
 					s.Task = task
-					s.Method = method
+					modeltest.SetMethod(&s.Options, method)
 					s.Shots = draw.shots
 					s.Seed = draw.seed
 				})

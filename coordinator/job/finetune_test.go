@@ -10,6 +10,7 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/modeltest"
 	"github.com/dptune/dpt/model/t5"
 )
 
@@ -49,7 +50,7 @@ func writeModel(t *testing.T, dir string, vocabulary int) {
 func TestFineTuningCommitsRarely(t *testing.T) {
 	s := job.PaperSettings()
 	s.Model = t.TempDir()
-	s.Method = adapter.MethodFull
+	modeltest.SetMethod(&s.Options, adapter.MethodFull)
 	s.Steps = 10
 	s.Data = "../../dataset/testdata/tasks"
 	writeModel(t, s.Model, 40000)
@@ -87,7 +88,7 @@ func TestFineTuningSettings(t *testing.T) {
 		"bottleneck": func(s *job.Settings) { s.Bottleneck = 3 },
 	} {
 		s := job.PaperSettings()
-		s.Method = adapter.MethodFull
+		modeltest.SetMethod(&s.Options, adapter.MethodFull)
 		require.NoError(t, s.Validate())
 		change(&s)
 		var bad *job.SettingError

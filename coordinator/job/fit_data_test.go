@@ -14,6 +14,7 @@ import (
 	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/internal/redact"
 	"github.com/dptune/dpt/internal/testutil"
+	"github.com/dptune/dpt/model/modeltest"
 )
 
 // chatJob returns a job for a small decoder-only model with 4,096 positions, and two equal rows.
@@ -21,7 +22,8 @@ import (
 func chatJob(t *testing.T, template, source, target string) Settings {
 	s := PaperSettings()
 	s.Task = "pairs"
-	s.Method = "lora"
+	modeltest.SetMethod(&s.Options, "lora")
+	s.LoRATargets = "q_proj,v_proj"
 	s.EvalEvery = -1
 	s.Data = t.TempDir()
 	s.Model = filepath.Join(s.Data, "model")

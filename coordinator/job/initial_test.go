@@ -58,7 +58,7 @@ func TestMethodDefaults(t *testing.T) {
 		{"respt", 400, "vocabulary", dim*7 + 2*dim*400 + 400 + 3*dim},
 		{"svd", 7, "gaussian", dim*7 + 7 + 7*7},
 	} {
-		j := load(t, func(s *job.Settings) { s.Method = c.method })
+		j := load(t, func(s *job.Settings) { modeltest.SetMethod(&s.Options, c.method) })
 		spec := j.Spec
 		assert.Equal(t, c.bottleneck, spec.Bottleneck, c.method)
 		assert.Equal(t, c.from, spec.InitFrom, c.method)
@@ -75,7 +75,7 @@ func TestStartFromVocabulary(t *testing.T) {
 	drawn := map[uint64][]int{}
 	for _, seed := range []uint64{1, 2} {
 		got := params(t, func(s *job.Settings) {
-			s.Method = "pt"
+			modeltest.SetMethod(&s.Options, "pt")
 			s.PromptLength = 40
 			s.Seed = seed
 		})
@@ -97,7 +97,7 @@ func TestStartFromVocabulary(t *testing.T) {
 
 	// More rows than tokens: with replacement.
 	j := load(t, func(s *job.Settings) {
-		s.Method = "pt"
+		modeltest.SetMethod(&s.Options, "pt")
 		s.PromptLength = 500
 	})
 	assert.Equal(t, 500*dim, j.Spec.Parameters)
@@ -109,7 +109,7 @@ func TestStartFromText(t *testing.T) {
 	want := slices.Concat(abc, abc, row('a'+3))
 	for _, method := range []string{"pt", "respt"} {
 		j := load(t, func(s *job.Settings) {
-			s.Method = method
+			modeltest.SetMethod(&s.Options, method)
 			s.InitText = "abc"
 		})
 		assert.Equalf(t, "text", j.Spec.InitFrom,
@@ -119,7 +119,7 @@ func TestStartFromText(t *testing.T) {
 	}
 
 	short := params(t, func(s *job.Settings) {
-		s.Method = "pt"
+		modeltest.SetMethod(&s.Options, "pt")
 		s.InitText = "abc"
 		s.PromptLength = 2
 	})
@@ -137,13 +137,13 @@ func TestStartFromText(t *testing.T) {
 func TestStartFromLabels(t *testing.T) {
 	row := embeddingOf(t)
 	got := params(t, func(s *job.Settings) {
-		s.Method = "pt"
+		modeltest.SetMethod(&s.Options, "pt")
 		s.InitFrom = "labels"
 	})
 	assert.Equal(t, slices.Concat(row('0'+3), row('1'+3)), got[:2*dim], "the first rows are not the labels 0 and 1")
 
 	sampled := params(t, func(s *job.Settings) {
-		s.Method = "pt"
+		modeltest.SetMethod(&s.Options, "pt")
 		s.PromptLength = 5
 	})
 	assert.Equal(t, sampled, got[2*dim:], "the other rows are not drawn from the vocabulary")
@@ -151,7 +151,7 @@ func TestStartFromLabels(t *testing.T) {
 	// Labels of several tokens are the mean of them: "choice1" and "choice2" differ in one of
 	// seven.
 	words := params(t, func(s *job.Settings) {
-		s.Method = "pt"
+		modeltest.SetMethod(&s.Options, "pt")
 		s.InitFrom = "labels"
 		s.Task = "copa"
 		s.Template = "t5"
@@ -173,7 +173,7 @@ func TestStartFromFile(t *testing.T) {
 	files := map[string]string{}
 	for _, method := range []string{"dpt", "pt", "respt", "svd"} {
 		j := load(t, func(s *job.Settings) {
-			s.Method = method
+			modeltest.SetMethod(&s.Options, method)
 			s.Seed = 9
 		})
 
@@ -182,7 +182,7 @@ func TestStartFromFile(t *testing.T) {
 		files[method] = filepath.Join(dir, method)
 		require.NoError(t, adapter.Write(files[method], p))
 		again := params(t, func(s *job.Settings) {
-			s.Method = method
+			modeltest.SetMethod(&s.Options, method)
 			s.Init = files[method]
 		})
 		assert.Equalf(t, j.Initial.Params, again, "%s does not continue its own file", method)
@@ -192,7 +192,7 @@ func TestStartFromFile(t *testing.T) {
 	require.NoError(t, err)
 	for _, method := range []string{"pt", "respt"} {
 		got := params(t, func(s *job.Settings) {
-			s.Method = method
+			modeltest.SetMethod(&s.Options, method)
 			s.Init = files["dpt"]
 		})
 		assert.Equalf(t, p.Embeddings, got[:7*dim], "%s does not start from dpt's prompt", method)
@@ -216,12 +216,12 @@ func TestStartRefuses(t *testing.T) {
 		want   string
 	}{
 		{
-			func(s *job.Settings) { s.Method = "prefix" },
+			func(s *job.Settings) { modeltest.SetMethod(&s.Options, "prefix") },
 			"method: prefix, want one of " + strings.Join(adapter.MethodNames(), ", "),
 		},
 		{
 			func(s *job.Settings) {
-				s.Method = "pt"
+				modeltest.SetMethod(&s.Options, "pt")
 				s.Bottleneck = 4
 			},
 			"bottleneck: 4, want it omitted with method pt",
@@ -246,21 +246,21 @@ func TestStartRefuses(t *testing.T) {
 		},
 		{
 			func(s *job.Settings) {
-				s.Method = "svd"
+				modeltest.SetMethod(&s.Options, "svd")
 				s.InitText = "a"
 			},
 			"init-text: a, want gaussian or uniform",
 		},
 		{
 			func(s *job.Settings) {
-				s.Method = "svd"
+				modeltest.SetMethod(&s.Options, "svd")
 				s.InitFrom = "labels"
 			},
 			"init-from: labels, want gaussian or uniform",
 		},
 		{
 			func(s *job.Settings) {
-				s.Method = "pt"
+				modeltest.SetMethod(&s.Options, "pt")
 				s.InitFrom = "labels"
 				s.Task = "record"
 			},
@@ -272,14 +272,14 @@ func TestStartRefuses(t *testing.T) {
 		},
 		{
 			func(s *job.Settings) {
-				s.Method = "svd"
+				modeltest.SetMethod(&s.Options, "svd")
 				s.Init = file
 			},
 			"method svd supports only random initialization",
 		},
 		{
 			func(s *job.Settings) {
-				s.Method = "svd"
+				modeltest.SetMethod(&s.Options, "svd")
 				s.Bottleneck = 90
 			},
 			"bottleneck is 90, want at most 64, the diagonal length of a 64 by 100",

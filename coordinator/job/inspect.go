@@ -16,6 +16,7 @@ import (
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/hub"
 	"github.com/dptune/dpt/model/nn"
+	"github.com/dptune/dpt/model/tiny"
 )
 
 // Family is a kind of backbone.
@@ -48,7 +49,10 @@ type Files struct {
 
 // Description holds the properties of [Files] on which a job's defaults depend.
 type Description struct {
-	Family  Family
+	Family      Family
+	Dim         int      // Dim is the model's d_model.
+	LoRATargets []string // LoRATargets names the model's query and value projections.
+
 	Adapter *SavedAdapter // Adapter is nil if Files.Adapter is empty.
 	Task    *ColumnTask   // Task is nil if Files.Data is.
 	Notices []LogRecord   // Notices holds the warnings about the data, without quotations from it.
@@ -96,9 +100,9 @@ func Inspect(ctx context.Context, roots fsutil.Roots, files Files, logger *slog.
 		return description, redact.Contents(files.Data.Path, err)
 	}
 
-	family, err := inspectModel(ctx, roots, files.Model, logger)
+	d, err := inspectModel(ctx, roots, files.Model, logger)
 	if err != nil || files.Adapter == "" {
-		return Description{Family: family}, err
+		return d, err
 	}
 
 	if _, err := roots.Stat(files.Adapter); err != nil {
@@ -106,16 +110,16 @@ func Inspect(ctx context.Context, roots fsutil.Roots, files Files, logger *slog.
 			files.Adapter, fsutil.StripPath(err))
 		return Description{}, UnavailableError{err}
 	}
-	saved, err := inspectAdapter(roots, files.Adapter)
-	return Description{Family: family, Adapter: saved}, redact.Contents("initial adapter "+files.Adapter, err)
+	d.Adapter, err = inspectAdapter(roots, files.Adapter)
+	return d, redact.Contents("initial adapter "+files.Adapter, err)
 }
 
-func inspectModel(ctx context.Context, roots fsutil.Roots, name string, logger *slog.Logger) (Family, error) {
+func inspectModel(ctx context.Context, roots fsutil.Roots, name string, logger *slog.Logger) (Description, error) {
 	var arch nn.Architecture
 	var err error
 	switch {
 	case name == "":
-		return EncoderDecoder, nil
+		arch, err = model.ReadArchitectureFS(tiny.FS())
 	case hub.IsName(name):
 		arch, err = hubArchitecture(ctx, name, logger)
 	default:
@@ -123,9 +127,10 @@ func inspectModel(ctx context.Context, roots fsutil.Roots, name string, logger *
 	}
 
 	if err != nil {
-		return "", err
+		return Description{}, err
 	}
-	return familyOf(arch.Info()), nil
+	info := arch.Info()
+	return Description{Family: familyOf(info), Dim: info.Dim, LoRATargets: info.DefaultTargets}, nil
 }
 
 func hubArchitecture(ctx context.Context, name string, logger *slog.Logger) (nn.Architecture, error) {

@@ -52,7 +52,9 @@ func TestInspectInAProcess(t *testing.T) {
 	for name, want := range map[string]job.Family{"encoder": job.Encoder, "decoder": job.Decoder} {
 		description, err := inspect(filepath.Join(root, name))
 		require.NoError(t, err)
-		assert.Equal(t, job.Description{Family: want}, description)
+		assert.Equal(t, want, description.Family)
+		assert.Positive(t, description.Dim)
+		assert.Len(t, description.LoRATargets, 2)
 		assert.Len(t, processes, 1, "the coordinator must not parse the config itself")
 		<-processes
 	}

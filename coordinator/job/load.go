@@ -18,8 +18,6 @@ import (
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/nn"
-	"github.com/dptune/dpt/model/optim"
-	"github.com/dptune/dpt/model/prompt"
 	"github.com/dptune/dpt/model/tiny"
 )
 
@@ -216,14 +214,14 @@ func (l *loader) resolveAdapter() (err error) {
 		}
 	}
 	options := l.settings.WithLoRAOf(l.saved.LoRA, l.Model.Base, classes == nil)
-	l.Adapter, err = options.Resolve(l.Model.Base, classes, l.settings.LR)
+	l.Adapter, err = options.Build(l.Model.Base, classes, l.settings.LR)
 	return err
 }
 
 // warnIfFullRank warns if the decomposition of a prompt only adds parameters.
 func (l *loader) warnIfFullRank() error {
 	config := l.Adapter.Config
-	if config.Method == prompt.DPT && config.Bottleneck >= config.PromptLength {
+	if adapter.IsLowRankPrompt(config.Method) && config.Bottleneck >= config.PromptLength {
 		l.logger.Warn("the prompt is not low-rank, so it has more parameters than a plain one; "+
 			"lower --bottleneck or raise --prompt-length",
 			"bottleneck", config.Bottleneck, "prompt_length", config.PromptLength)
@@ -236,56 +234,6 @@ func openTokenizer(roots fsutil.Roots, s Settings) (tokenizer.Tokenizer, error) 
 		return tokenizer.OpenPathIn(roots, path)
 	}
 	return tokenizer.OpenFS(tiny.FS(), "embedded model")
-}
-
-// resolveSpec sets the part of the spec that does not depend on evaluation or initialization.
-func (l *loader) resolveSpec() error {
-	s := l.settings
-	train := l.train
-	stepsPerEpoch := l.planner.sampler.StepsPerEpoch()
-	total := train.totalSteps(s, stepsPerEpoch)
-	optimizer := s.OptimizerConfig.Canonical()
-	optimizer.LR = s.PeakLR(s.LR)
-	l.Vocabulary = l.Model.VocabSize
-	l.MetricNames = l.Tasks[0].Metrics()
-
-	l.Spec = Spec{
-		AdapterConfig:   l.Adapter.Config,
-		OptimizerConfig: optimizer,
-		Parameters:      l.Adapter.Size(),
-		Model:           l.ModelPath,
-		ModelDigest:     l.ModelDigest.String(),
-		TokenizerDigest: ids.Digest(l.Tokenizer.Digest()).String(),
-		TaskConfigs:     describe(l.Tasks),
-		Task:            train.name,
-		Template:        string(train.template),
-		Mixture:         train.mixture,
-		MixtureLimit:    train.limit,
-		TrainDigest:     train.digest.String(),
-		TrainExamples:   train.size(),
-		Shots:           s.Shots,
-		InitFrom:        s.Initialization(),
-		InitStd:         s.InitStd,
-		Epochs:          s.Epochs,
-		StepsPerEpoch:   stepsPerEpoch,
-		Steps:           total,
-		BatchSize:       s.BatchSize,
-		MicroBatch:      l.planner.microBatch,
-		RoundsGradients: s.RoundsGradients,
-		MuonParameters:  s.MuonParams(l.Adapter.Groups(s.LR)),
-		GroupByLength:   s.GroupByLength,
-		WarmupSteps:     optim.WarmupSteps(s.Warmup, total),
-		MaxSourceLength: s.MaxSourceLength,
-		MaxTargetLength: s.MaxTargetLength,
-		WindowLength:    s.Encoder(l.Tokenizer, l.lengthLimit()).Window,
-		Seed:            s.Seed,
-		EvalEvery:       s.EvalEvery,
-		EvalFirst:       s.EvalFirst,
-		Patience:        s.Patience,
-		MetricForBest:   s.MetricForBest,
-	}
-
-	return nil
 }
 
 // specifyEvaluation sets the evaluation fields of the spec. Without an evaluation split, it

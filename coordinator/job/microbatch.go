@@ -2,6 +2,7 @@ package job
 
 import (
 	"cmp"
+	"strings"
 
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/nn"
@@ -107,7 +108,10 @@ func (t *training) gradientElements(s Settings, base adapter.Base) int {
 	}
 	s.FitHead = false
 
-	a, err := s.Resolve(base, classes, s.LR)
+	// The targets of an initial LoRA are not known yet.
+	s.LoRATargets = cmp.Or(s.LoRATargets, strings.Join(base.DefaultTargets, ","))
+
+	a, err := s.Build(base, classes, s.LR)
 	if err != nil {
 		return 0 // Loading reports the error when it resolves the adapter.
 	}

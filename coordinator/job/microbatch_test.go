@@ -36,14 +36,15 @@ func TestSmallestMicroBatch(t *testing.T) {
 func TestGradientElements(t *testing.T) {
 	config, err := t5.Shape("t5-large")
 	require.NoError(t, err)
-	lora := adapter.Options{Method: adapter.MethodLoRA}
+	lora := adapter.Options{Method: adapter.MethodLoRA, LoRARank: 8, LoRAAlpha: 8}
+	perLayer := adapter.Options{Method: "dpt", PromptLength: 10, Bottleneck: 4, PromptLayers: "all"}
 	for name, c := range map[string]struct {
 		options adapter.Options
 		head    bool
 		want    int
 	}{
-		"input DPT":     {adapter.Options{Method: "dpt", PromptLength: 20}, false, 20 * 1024},
-		"per-layer DPT": {adapter.Options{Method: "dpt", PromptLength: 10, PromptLayers: "all"}, false, 72 * 10 * 1024},
+		"input DPT":     {adapter.Options{Method: "dpt", PromptLength: 20, Bottleneck: 10}, false, 20 * 1024},
+		"per-layer DPT": {perLayer, false, 72 * 10 * 1024},
 		"LoRA":          {lora, false, 72 * 4 * 8 * 1024},
 		"LoRA and head": {lora, true, 24*4*8*1024 + 2*1025},
 	} {

@@ -1,12 +1,10 @@
-package resolver
+package job
 
 import (
-	"cmp"
 	"path/filepath"
 	"slices"
 	"strings"
 
-	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model/hub"
 )
@@ -54,7 +52,7 @@ func ReadTasks(list string, custom ...dataset.TaskConfig) (t Tasks, err error) {
 }
 
 // List returns the tasks, in their order.
-func (t Tasks) List() ([]dataset.Task, error) { return job.ParseTasks(t.Names, t.TaskConfigs...) }
+func (t Tasks) List() ([]dataset.Task, error) { return ParseTasks(t.Names, t.TaskConfigs...) }
 
 // IsDataPath reports whether name has the extension of a data file or an archive.
 func IsDataPath(name string) bool {
@@ -68,29 +66,3 @@ func DataURL(data string) string {
 	}
 	return hub.DataURL(data)
 }
-
-// readTasks replaces the task config files in the request with their contents, and verifies that
-// they define the template.
-func (r *Request) readTasks() error {
-	list, err := ReadTasks(cmp.Or(r.Task, job.PaperSettings().Task), r.TaskConfigs...)
-	if err != nil {
-		return err
-	}
-
-	tasks, _ := list.List() // ReadTasks has parsed them.
-	for _, task := range tasks {
-		if _, err := task.Fields(cmp.Or(dataset.Template(r.Template), dataset.DPT)); err != nil {
-			return &TemplateError{err}
-		}
-	}
-
-	if r.Task != "" {
-		r.Task = list.Names
-	}
-	r.TaskConfigs = list.TaskConfigs
-	r.Data = cmp.Or(r.Data, list.Dir)
-	return nil
-}
-
-// TemplateError reports that a task does not define the requested template.
-type TemplateError struct{ error }

@@ -86,5 +86,5 @@ func TestFullRankPromptCausesAWarning(t *testing.T) {
 
 	assert.NotContains(t, noticesAtRank(7), "not low-rank")
 	assert.Contains(t, noticesAtRank(8), "not low-rank")
-	assert.Contains(t, noticesAtRank(0), "bottleneck=10 prompt_length=8", "zero selects the paper's rank")
+	assert.Contains(t, noticesAtRank(10), "bottleneck=10 prompt_length=8")
 }

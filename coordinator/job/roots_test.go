@@ -62,7 +62,7 @@ func TestTokenizerFilesAreParsed(t *testing.T) {
 func filesIn(t *testing.T, dir string) Settings {
 	s := PaperSettings()
 	s.Task = "pairs"
-	s.Method = "pt"
+	modeltest.SetMethod(&s.Options, "pt")
 	s.PromptLength = 1
 	s.EvalEvery = -1
 	s.Model = dir + "/model"

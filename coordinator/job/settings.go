@@ -12,7 +12,7 @@ import (
 	"github.com/dptune/dpt/model/prompt"
 )
 
-// Settings configure a training job completely. Package settings resolves them from a user's
+// Settings configure a training job completely. Package resolver resolves them from a user's
 // choices, and loading only fits the head and the lengths to the model and the data. A zero field
 // selects a default only where its comment says so.
 type Settings struct {
@@ -117,13 +117,13 @@ type (
 const maxLength = 1 << 16
 
 // PaperSettings returns the hyperparameters of the paper (section 4.2), for the embedded model and
-// data. They suit no other kind of model or task. Use package settings to configure any other job.
+// data. They suit no other kind of model or task. Use package resolver to configure any other job.
 func PaperSettings() Settings {
 	optimizer := optim.NewAdamW(0.3, 1e-5)
 	optimizer.MaxGradNorm = 1
 	return Settings{
 		Format:          CurrentFormat,
-		Options:         adapter.Options{Method: prompt.DPT, PromptLength: 100, InitStd: 1, FitHead: true},
+		Options:         adapter.Options{Method: prompt.DPT, PromptLength: 100, Bottleneck: 10, InitStd: 1, FitHead: true},
 		OptimizerConfig: optimizer,
 		Task:            "rte",
 		Template:        "dpt",

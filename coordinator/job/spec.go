@@ -11,6 +11,7 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/internal/strictjson"
+	"github.com/dptune/dpt/model/optim"
 )
 
 // Spec holds every resolved value that determines a job's result. Within one numerics class, equal
@@ -65,6 +66,56 @@ type Spec struct {
 
 	AdapterConfig
 	OptimizerConfig
+}
+
+// resolveSpec sets the part of the spec that does not depend on evaluation or initialization.
+func (l *loader) resolveSpec() error {
+	s := l.settings
+	train := l.train
+	stepsPerEpoch := l.planner.sampler.StepsPerEpoch()
+	total := train.totalSteps(s, stepsPerEpoch)
+	optimizer := s.OptimizerConfig.Canonical()
+	optimizer.LR = s.PeakLR(s.LR)
+	l.Vocabulary = l.Model.VocabSize
+	l.MetricNames = l.Tasks[0].Metrics()
+
+	l.Spec = Spec{
+		AdapterConfig:   l.Adapter.Config,
+		OptimizerConfig: optimizer,
+		Parameters:      l.Adapter.Size(),
+		Model:           l.ModelPath,
+		ModelDigest:     l.ModelDigest.String(),
+		TokenizerDigest: ids.Digest(l.Tokenizer.Digest()).String(),
+		TaskConfigs:     describe(l.Tasks),
+		Task:            train.name,
+		Template:        string(train.template),
+		Mixture:         train.mixture,
+		MixtureLimit:    train.limit,
+		TrainDigest:     train.digest.String(),
+		TrainExamples:   train.size(),
+		Shots:           s.Shots,
+		InitFrom:        s.Initialization(),
+		InitStd:         s.InitStd,
+		Epochs:          s.Epochs,
+		StepsPerEpoch:   stepsPerEpoch,
+		Steps:           total,
+		BatchSize:       s.BatchSize,
+		MicroBatch:      l.planner.microBatch,
+		RoundsGradients: s.RoundsGradients,
+		MuonParameters:  s.MuonParams(l.Adapter.Groups(s.LR)),
+		GroupByLength:   s.GroupByLength,
+		WarmupSteps:     optim.WarmupSteps(s.Warmup, total),
+		MaxSourceLength: s.MaxSourceLength,
+		MaxTargetLength: s.MaxTargetLength,
+		WindowLength:    s.Encoder(l.Tokenizer, l.lengthLimit()).Window,
+		Seed:            s.Seed,
+		EvalEvery:       s.EvalEvery,
+		EvalFirst:       s.EvalFirst,
+		Patience:        s.Patience,
+		MetricForBest:   s.MetricForBest,
+	}
+
+	return nil
 }
 
 // StepKind returns the kind of step t, counted from 1. If the job fits a head, that is its first

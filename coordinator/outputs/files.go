@@ -7,50 +7,8 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 )
 
-// StepLine is a line of metrics.jsonl.
-type StepLine struct {
-	Step         int64    `json:"step"`          // Starts at 1.
-	Epoch        int64    `json:"epoch"`         // Starts at 1.
-	Fit          bool     `json:"fit,omitempty"` // The step is the fit of the head, so LR and GradNorm are 0.
-	Loss         float64  `json:"loss"`          // Mean token loss of the global batch, before the update.
-	LR           float64  `json:"lr"`
-	GradNorm     float64  `json:"grad_norm"`    // Before clipping.
-	TokensPerSec float64  `json:"tokens_per_s"` // Source and target tokens.
-	Seconds      float64  `json:"seconds"`
-	Generation   uint64   `json:"generation"`
-	Workers      int      `json:"workers"`
-	StateDigest  string   `json:"state_digest"`
-	Examples     []string `json:"examples,omitempty"` // Example IDs in batch order.
-	Traffic
-}
-
-// Traffic counts the bytes that the workers have sent, without the framing of gRPC, TLS and TCP.
-type Traffic struct {
-	AllReduceBytes int64 `json:"allreduce_bytes"` // The sum of what each worker sent to the others.
-	UploadBytes    int64 `json:"upload_bytes"`    // The trainer states that were sent to the leader.
-}
-
 // EvalLine is a line of eval.jsonl.
-type EvalLine struct {
-	Step     int64           `json:"step"`
-	Split    string          `json:"split"`
-	Examples int64           `json:"examples"`
-	Loss     float64         `json:"loss"` // Mean token loss.
-	Score    float64         `json:"score"`
-	Metrics  json.RawMessage `json:"metrics"`
-	Seconds  float64         `json:"seconds"`
-	// Probe holds the counts of method svd's rank probe: see prompt.Probe.
-	Probe json.RawMessage `json:"probe,omitempty"`
-	// Report is a dataset.Report. Only the best evaluation has one.
-	Report json.RawMessage `json:"report,omitempty"`
-	// Sample is set if the line covers the whole split, whereas the job's other lines cover a sample.
-	// It holds this step's values on that sample.
-	Sample *fsm.Selection `json:"sample,omitempty"`
-	// BaselineSampleMetrics is like Metrics, for the sample on which the untuned model was scored.
-	BaselineSampleMetrics json.RawMessage `json:"baseline_sample_metrics,omitempty"`
-	// Stale counts the evaluations since the best one. Only jobs with early stopping have it.
-	Stale int `json:"without_improvement,omitempty"`
-}
+type EvalLine = fsm.Evaluation
 
 // Stopped is the status in job.json of an interrupted job that can be resumed.
 const Stopped = "stopped"
@@ -63,6 +21,7 @@ type JobFile struct {
 	Status        string   `json:"status"` // One of running, stopped, finished, failed or cancelled.
 	Finished      bool     `json:"finished"`
 	Failure       string   `json:"failure,omitempty"`       // The reason for a permanent failure.
+	FailedStep    int64    `json:"failed_step,omitempty"`   // The step that was being trained or evaluated then.
 	StoppedEarly  string   `json:"stopped_early,omitempty"` // Why early stopping ended the job.
 	Step          int64    `json:"step"`                    // The last committed step.
 	StateDigest   string   `json:"state_digest"`            // The digest of the trainer state after Step.
@@ -86,6 +45,8 @@ type JobFile struct {
 	// from which other classes took part, so that the job is not bitwise reproducible.
 	Numerics  string `json:"numerics,omitempty"`
 	MixedFrom int64  `json:"mixed_numerics_from_step,omitempty"`
+	// Notices lists what loading the job has logged; see job.ParseNotices.
+	Notices json.RawMessage `json:"notices,omitempty"`
 	// Request holds the settings from which a standalone job can be resumed.
 	Request *job.Settings `json:"request,omitempty"`
 	// Flags holds the resolved flags of the coordinator that wrote the file.

@@ -3,6 +3,7 @@ package outputs
 import (
 	"bytes"
 	"cmp"
+	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -11,48 +12,86 @@ import (
 	"path/filepath"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/fsm"
+	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/internal/redact"
 )
 
-// Proto converts the line to its gRPC representation.
-func (l *StepLine) Proto() *coordpb.JobStep {
-	return &coordpb.JobStep{
-		Step:            l.Step,
-		Epoch:           l.Epoch,
-		Loss:            l.Loss,
-		LearningRate:    l.LR,
-		GradNorm:        l.GradNorm,
-		TokensPerSecond: l.TokensPerSec,
-		Seconds:         l.Seconds,
-		Generation:      l.Generation,
-		Workers:         int32(l.Workers),
-	}
-}
-
-// Protos converts lines to their gRPC representation.
-func Protos(lines []StepLine) []*coordpb.JobStep {
-	steps := make([]*coordpb.JobStep, len(lines))
-	for i, l := range lines {
-		steps[i] = l.Proto()
-	}
-	return steps
-}
-
-// Proto converts the line to its gRPC representation.
-func (l *EvalLine) Proto() *coordpb.JobEvaluation {
+// EvalProto converts an evaluation to its gRPC representation.
+func EvalProto(e EvalLine) *coordpb.JobEvaluation {
 	return &coordpb.JobEvaluation{
-		Step:     l.Step,
-		Split:    l.Split,
-		Loss:     l.Loss,
-		Score:    l.Score,
-		Metrics:  l.Metrics,
-		Probe:    l.Probe,
-		Report:   l.Report,
-		Examples: l.Examples,
-		Seconds:  l.Seconds,
+		Step: int64(e.Step), Split: e.Split, Examples: e.Examples, Loss: e.Loss, Score: e.Score,
+		Metrics: e.Metrics, Seconds: e.Seconds, Probe: e.Probe, Report: e.Report,
 	}
+}
+
+// EvalLineOf is the inverse of EvalProto.
+func EvalLineOf(e *coordpb.JobEvaluation) EvalLine {
+	return EvalLine{
+		Step: ids.Step(e.Step), Split: e.Split, Examples: e.Examples, Loss: e.Loss, Score: e.Score,
+		Metrics: e.Metrics, Seconds: e.Seconds, Probe: e.Probe, Report: e.Report,
+	}
+}
+
+// Status builds the status of a job, whether its summary comes from the raft log or from its files.
+// Only a leader can add what is not committed, such as the remaining time.
+func Status(s *fsm.Summary) *coordpb.Job {
+	j := &coordpb.Job{
+		Id:         s.ID,
+		Name:       s.Name,
+		Status:     string(s.Status),
+		Reason:     cmp.Or(s.Reason, s.StoppedEarly()),
+		Step:       int64(s.Step),
+		TotalSteps: int64(s.TotalSteps),
+		Spec:       s.Spec,
+		Seconds:    s.Seconds,
+		Majority:   s.Baselines.Majority,
+		Untuned:    s.Baselines.Untuned,
+		Notices:    s.Notices,
+	}
+
+	var spec job.Spec
+	if json.Unmarshal(s.Spec, &spec) == nil { // A job that has not started has no spec.
+		j.StateDigest = s.StateDigest.String()
+		j.FitsHead = spec.FitExamples() > 0
+		j.Toy = spec.Model == ""
+	}
+
+	for _, e := range s.Evaluations {
+		j.Evaluations = append(j.Evaluations, EvalProto(e))
+	}
+	if best := fsm.BestIndex(s.Evaluations); best >= 0 {
+		j.Best = j.Evaluations[best]
+	}
+	return j
+}
+
+// summary returns the summary that the raft log had when the file was written.
+func (f *JobFile) summary(evaluations []EvalLine) *fsm.Summary {
+	s := &fsm.Summary{
+		Queued:      fsm.Queued{ID: f.JobID, Name: f.JobID},
+		Status:      fsm.Status(f.Status),
+		Reason:      cmp.Or(f.Failure, f.StoppedEarly),
+		Step:        ids.Step(f.Step),
+		TotalSteps:  ids.Step(f.Settings.Steps),
+		Spec:        f.Settings.Canonical(),
+		Seconds:     f.Seconds,
+		Evaluations: evaluations,
+		Baselines:   fsm.Baselines{Majority: compact(f.Majority), Untuned: compact(f.Untuned)},
+		Notices:     compact(f.Notices),
+	}
+	digest, _ := hex.DecodeString(f.StateDigest) // The digest is only displayed.
+	copy(s.StateDigest[:], digest)
+	return s
+}
+
+// compact removes the indentation of job.json from one of its values, which may be absent.
+func compact(value json.RawMessage) []byte {
+	var b bytes.Buffer
+	_ = json.Compact(&b, value) // Only an absent value is invalid.
+	return b.Bytes()
 }
 
 // ReadJob returns the job in dir with its evaluations, or nil if there is none. The status comes
@@ -63,29 +102,15 @@ func ReadJob(dir string) (*coordpb.Job, error) {
 		return nil, err
 	}
 
-	j := &coordpb.Job{
-		Id:          f.JobID,
-		Name:        f.JobID,
-		Status:      f.Status,
-		Reason:      f.Failure + f.StoppedEarly,
-		Step:        f.Step,
-		TotalSteps:  f.Settings.Steps,
-		FitsHead:    f.Settings.FitExamples() > 0,
-		Toy:         f.Settings.Model == "",
-		StateDigest: f.StateDigest,
-		Majority:    f.Majority,
-		Untuned:     f.Untuned,
-	}
-
-	j.Spec, err = json.Marshal(f.Settings)
+	evaluations, err := ReadEvaluations(dir)
 	if err != nil {
-		return nil, fmt.Errorf("%s: job.json: %w", dir, err)
+		return nil, err
 	}
+	j := Status(f.summary(evaluations))
 
 	// job.json lags behind the metrics after a crash. A long remainder is estimated from a sample.
 	const sampleSize = 2048
 	counted := int64(-1) // The last step that f.Seconds includes.
-	j.Seconds = f.Seconds
 	if f.Seconds > 0 {
 		counted = f.Step
 	}
@@ -106,23 +131,10 @@ func ReadJob(dir string) (*coordpb.Job, error) {
 		}
 	}
 
-	evaluations, err := ReadEvaluations(dir)
-	if err != nil {
-		return nil, err
-	}
-
-	var candidates []fsm.Evaluation
-	for _, l := range evaluations {
-		if l.Step > counted {
-			j.Seconds += l.Seconds
+	for _, e := range j.Evaluations {
+		if e.Step > counted {
+			j.Seconds += e.Seconds
 		}
-
-		j.Evaluations = append(j.Evaluations, l.Proto())
-		candidates = append(candidates, fsm.Evaluation{Score: l.Score, Loss: l.Loss, Sample: l.Sample})
-	}
-
-	if best := fsm.BestIndex(candidates); best >= 0 {
-		j.Best = j.Evaluations[best]
 	}
 	return j, nil
 }

@@ -134,21 +134,9 @@ func (w *writer) close() error {
 
 // writeStep appends a committed step's line to metrics.jsonl. examples may be nil.
 func (w *writer) writeStep(r fsm.StepRecord, examples []string) error {
-	l := StepLine{
-		Step:         int64(r.Step),
-		Epoch:        r.Epoch,
-		Fit:          w.job.Spec.StepKind(r.Step) == coordpb.StepKind_STEP_KIND_FIT,
-		Loss:         r.Loss(),
-		LR:           r.LearningRate,
-		GradNorm:     r.GradNorm,
-		TokensPerSec: r.TokensPerSecond(),
-		Seconds:      r.Seconds,
-		Generation:   uint64(r.Generation),
-		Workers:      r.Workers,
-		StateDigest:  r.StateDigest.String(),
-		Examples:     examples,
-		Traffic:      Traffic{AllReduceBytes: r.AllReduceBytes, UploadBytes: r.UploadBytes},
-	}
+	l := LineOf(r)
+	l.Fit = w.job.Spec.StepKind(r.Step) == coordpb.StepKind_STEP_KIND_FIT
+	l.Examples = examples
 
 	line, err := json.Marshal(l)
 	if err != nil {
@@ -165,29 +153,15 @@ func (w *writer) writeStep(r fsm.StepRecord, examples []string) error {
 	return w.trackers.step(l)
 }
 
-// LineOf returns the line of eval.jsonl for a committed evaluation.
-func LineOf(e fsm.Evaluation) *EvalLine {
-	return &EvalLine{
-		Step:     int64(e.Step),
-		Split:    e.Split,
-		Examples: e.Examples,
-		Loss:     e.Loss,
-		Score:    e.Score,
-		Metrics:  e.Metrics,
-		Seconds:  e.Seconds,
-		Probe:    e.Probe,
-		Report:   e.Report,
-		Sample:   e.Sample,
-
-		BaselineSampleMetrics: e.BaselineSampleMetrics,
-	}
-}
-
 // writeEvaluations rewrites eval.jsonl.
 func (w *writer) writeEvaluations(all []fsm.Evaluation) error {
 	var buf bytes.Buffer
 	for i, e := range all {
-		l := LineOf(e)
+		l := struct {
+			EvalLine
+			// Stale counts the evaluations since the best one. Only jobs with early stopping have it.
+			Stale int `json:"without_improvement,omitempty"`
+		}{EvalLine: e}
 		if w.job.Spec.Patience > 0 {
 			l.Stale = fsm.Stale(all[:i+1])
 		}
@@ -225,15 +199,14 @@ func (w *writer) writeJobFile(m *fsm.Machine, o *Options, stopping bool) error {
 		Seconds:       m.Seconds(),
 		Majority:      m.Baselines().Majority,
 		Untuned:       m.Baselines().Untuned,
+		Notices:       m.Notices(),
 		Flags:         o.Flags,
 		Request:       o.Request,
 		Numerics:      m.Numerics(),
 		MixedFrom:     int64(m.MixedFrom()),
 	}
 
-	if e := m.Untuned(); e != nil {
-		jobFile.UntunedEvaluation = LineOf(*e)
-	}
+	jobFile.UntunedEvaluation = m.Untuned()
 	if epochs := m.Epochs(); len(epochs) > 0 {
 		jobFile.Epochs = len(epochs)
 		jobFile.FirstEpochLoss = epochs[0].Mean()
@@ -253,7 +226,8 @@ func (w *writer) writeJobFile(m *fsm.Machine, o *Options, stopping bool) error {
 	}
 
 	if e := m.Failure(); e != nil {
-		jobFile.Failure = fmt.Sprintf("step %d: %s", e.Step, e.Reason)
+		jobFile.Failure = e.Reason
+		jobFile.FailedStep = int64(e.Step)
 	}
 
 	data, err := json.MarshalIndent(jobFile, "", "  ")

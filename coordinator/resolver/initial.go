@@ -45,7 +45,8 @@ func (r *resolver) inheritedBottleneck() candidate[int] {
 	if r.initial == nil {
 		return candidate[int]{}
 	}
-	return when(r.initial.Method == r.Method, because(r.initial.Bottleneck, FromInitialAdapter))
+	lacksFactors := r.isLowRankPrompt() && r.initial.Bottleneck == 0
+	return when(r.initial.Method == r.Method && !lacksFactors, because(r.initial.Bottleneck, FromInitialAdapter))
 }
 
 // inheritedTemplate applies if all of the job's tasks have the adapter's template, and both the job

@@ -14,6 +14,7 @@ import (
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/setting"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/hub"
 	"github.com/dptune/dpt/model/prompt"
 )
@@ -51,7 +52,7 @@ func (l Loader) logger() *slog.Logger { return cmp.Or(l.Logger, slog.New(slog.Di
 func (l Loader) Load(ctx context.Context, request Request) (*Resolved, error) {
 	var inputs Inputs
 	var err error
-	request.Data = DataURL(request.Data)
+	request.Data = job.DataURL(request.Data)
 	if request.Init != "" {
 		request.Init, err = hub.LocateAdapter(ctx, request.Init, l.logger(), nil)
 		if err != nil {
@@ -86,12 +87,15 @@ func (l Loader) Load(ctx context.Context, request Request) (*Resolved, error) {
 		l.logger().Info("selected a sentence encoder; pass --model to use another",
 			"model", model.value, "reason", model.source)
 	}
-	inputs.Family, err = l.Family(ctx, model.value)
+	description, err := l.inspect(ctx, job.Files{Model: model.value})
 	if err != nil {
-		return nil, err
+		return nil, &ModelError{Model: model.value, Err: err}
 	}
+	inputs.Family = description.Family
+	inputs.Dim = description.Dim
+	inputs.LoRATargets = description.LoRATargets
 
-	mayBeNewDPT := cmp.Or(request.Method, prompt.DPT) == prompt.DPT && inputs.Initial == nil
+	mayBeNewDPT := adapter.IsLowRankPrompt(cmp.Or(request.Method, prompt.DPT)) && inputs.Initial == nil
 	if inputs.Family == job.Encoder && mayBeNewDPT && inputs.Task != nil {
 		if err := inputs.Task.Measure(request.Data, request.ValData != ""); err != nil {
 			return nil, err
@@ -167,11 +171,6 @@ func (l Loader) initialAdapter(ctx context.Context, path string) (*job.SavedAdap
 	return description.Adapter, nil
 }
 
-// RemoteDirectoryAdvice completes the error for a submitted model that is not on the hub. A
-// relative path such as models/t5 is also a valid name there.
-const RemoteDirectoryAdvice = "the model was taken as a name on the hub, so if it is a directory on the " +
-	"coordinator's machine, pass its absolute path"
-
 // inspect describes files on this machine or, if they are unavailable here, on the coordinator's.
 func (l Loader) inspect(ctx context.Context, files job.Files) (job.Description, error) {
 	description, err := job.Inspect(ctx, nil, files, l.logger())
@@ -195,9 +194,35 @@ func (l Loader) inspect(ctx context.Context, files job.Files) (job.Description, 
 		name := cmp.Or(files.Model, files.Adapter)
 		err = fmt.Errorf("%s is unavailable on this machine; on the coordinator's: %w", name, err)
 		if hub.IsName(files.Model) {
-			err = fmt.Errorf("%w; %s", err, RemoteDirectoryAdvice)
+			err = fmt.Errorf("%w; %s", err, hub.RemoteDirectoryAdvice)
 		}
 		return job.Description{}, err
 	}
 	return description, nil
 }
+
+// readTasks replaces the task config files in the request with their contents, and verifies that
+// they define the template.
+func (r *Request) readTasks() error {
+	list, err := job.ReadTasks(cmp.Or(r.Task, job.PaperSettings().Task), r.TaskConfigs...)
+	if err != nil {
+		return err
+	}
+
+	tasks, _ := list.List() // ReadTasks has parsed them.
+	for _, task := range tasks {
+		if _, err := task.Fields(cmp.Or(dataset.Template(r.Template), dataset.DPT)); err != nil {
+			return &TemplateError{err}
+		}
+	}
+
+	if r.Task != "" {
+		r.Task = list.Names
+	}
+	r.TaskConfigs = list.TaskConfigs
+	r.Data = cmp.Or(r.Data, list.Dir)
+	return nil
+}
+
+// TemplateError reports that a task does not define the requested template.
+type TemplateError struct{ error }

@@ -78,10 +78,14 @@ const (
 	maxBytesForPrompt = 400
 )
 
+// isLowRankPrompt reports whether the rules for DPT apply. They ask for factors instead of a name, so
+// that a new parameterization is compared with DPT on equal terms.
+func (r *resolver) isLowRankPrompt() bool { return adapter.IsLowRankPrompt(r.Method) }
+
 // isShortDPT reports whether the job trains a new DPT on data for which that is the default,
 // whether or not the user named the method.
 func (r *resolver) isShortDPT() bool {
-	newDPT := r.family == job.Encoder && r.Method == prompt.DPT && r.initial == nil
+	newDPT := r.family == job.Encoder && r.isLowRankPrompt() && r.initial == nil
 	return newDPT && r.methodForEncoder().value == prompt.DPT
 }
 
@@ -89,26 +93,34 @@ func (r *resolver) isShortDPT() bool {
 func (r *resolver) defaultPromptLayers() candidate[string] {
 	// Per-layer prompts are not token embeddings, and have only one initialization.
 	initializesEmbeddings := r.request.InitFrom != "" || r.request.InitText != ""
-	applies := r.Method == prompt.DPT && r.defaults.perLayerDPT && !initializesEmbeddings
+	applies := r.isLowRankPrompt() && r.defaults.perLayerDPT && !initializesEmbeddings
 	return when(applies, because(adapter.LayersAll, r.defaults.source))
 }
 
-// defaultBottleneck returns the rank of DPT. It keeps the rank below the length, because A·B would
-// otherwise have more parameters than the plain prompt. Where it does not apply, the method uses
-// its own default; see adapter.Options.Bottleneck.
-func (r *resolver) defaultBottleneck() candidate[int] {
-	maxRank := 8
-	if r.PerLayer() {
-		maxRank = 16
+// defaultLoRARank is also PEFT's default.
+const defaultLoRARank = 8
+
+// defaultBottleneck returns the inner dimension of a prompt for a model of width dim. The standard
+// recipe keeps a rank below the length, because A·B would otherwise have more parameters than the
+// plain prompt.
+func (r *resolver) defaultBottleneck(dim int) candidate[int] {
+	standard := r.Recipe == Standard && r.isLowRankPrompt()
+	half := max(1, r.PromptLength/2)
+	switch {
+	case standard && r.PerLayer():
+		return because(min(16, half), r.defaults.source)
+	case standard:
+		return because(min(8, half), r.defaults.source)
+	case r.PerLayer():
+		return because(4, "per-layer prompts")
 	}
-	applies := r.Recipe == Standard && r.Method == prompt.DPT
-	return when(applies, because(max(1, min(maxRank, r.PromptLength/2)), r.defaults.source))
+	return because(prompt.DefaultBottleneck(r.Method, dim, r.PromptLength), "the method")
 }
 
 // defaultOptimizer returns the optimizer of a job for which the user chose none.
 func (r *resolver) defaultOptimizer() candidate[string] {
 	encoderInput := r.family == job.Encoder && !r.PerLayer() // Muon's rate has not been searched there.
-	if r.Method == prompt.DPT && r.defaults.muonForDPT && !encoderInput {
+	if r.isLowRankPrompt() && r.defaults.muonForDPT && !encoderInput {
 		return because(optim.Muon, r.defaults.source)
 	}
 	return because(optim.AdamW, FromDefault)
@@ -130,7 +142,7 @@ func (r *resolver) defaultLearningRate() candidate[float64] {
 		return because(3e-4, "recipe standard for LoRA on an encoder")
 	case r.Method == adapter.MethodLoRA:
 		return because(3e-3, "LoRA")
-	case r.Method != prompt.DPT:
+	case !r.isLowRankPrompt():
 		return because(0.3, "the paper's rate for prompts")
 
 	// The remaining cases are DPT. An encoder always has a linear head, and a decoder-only model
@@ -158,11 +170,12 @@ func (r *resolver) defaultLearningRate() candidate[float64] {
 }
 
 // defaultHeadLearningRate returns the peak learning rate of a linear head beside another adapter.
-// Where it does not apply, the adapter uses its own default; see adapter.Options.HeadLR.
 func (r *resolver) defaultHeadLearningRate() candidate[float64] {
 	// The fitted head has converged, and gradient steps do not regularize it, so it needs a low rate.
-	applies := r.Recipe == Standard && r.family == job.Encoder && r.HasFactors()
-	return when(applies, because(1e-4, "recipe standard for an encoder's fitted head"))
+	if r.Recipe == Standard && r.family == job.Encoder && r.HasFactors() {
+		return because(1e-4, "recipe standard for an encoder's fitted head")
+	}
+	return when(r.Head == job.HeadLinear && !r.NeedsHead(), because(0.005, FromDefault))
 }
 
 // defaultExactGradients reports whether the workers sum their gradients without rounding them.

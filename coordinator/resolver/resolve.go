@@ -17,9 +17,11 @@ import (
 
 // Inputs describes the files that a request refers to. A [Loader] reads it.
 type Inputs struct {
-	Family  job.Family        // Family is that of the job's model.
-	Task    *ColumnTask       // Task is set if and only if Request.Columns is.
-	Initial *job.SavedAdapter // Initial is set if and only if Request.Init is.
+	Family      job.Family        // Family is that of the job's model.
+	Dim         int               // Dim is its d_model.
+	LoRATargets []string          // LoRATargets names its query and value projections.
+	Task        *ColumnTask       // Task is set if and only if Request.Columns is.
+	Initial     *job.SavedAdapter // Initial is set if and only if Request.Init is.
 }
 
 // Resolved is the result of [Resolve].
@@ -60,7 +62,8 @@ func Resolve(request Request, inputs Inputs) (*Resolved, error) {
 	r.resolveMethod()
 
 	r.defaults = r.recipeDefaults()
-	r.resolveAdapter()
+	r.resolvePrompt(inputs.Dim)
+	r.resolveLoRA(inputs.LoRATargets)
 	r.resolveOptimizer()
 	r.resolveBudget()
 	r.resolveEvaluation()
@@ -123,8 +126,10 @@ func (r *resolver) resolveTask() (err error) {
 
 	r.ValData = pick(r, "val-data", chosen(request.ValData))
 	r.Shots = pick(r, "shots", chosen(request.Shots))
-	r.Mixture = pick(r, "mixture", chosen(request.Mixture))
-	r.MixtureLimit = pick(r, "mixture-limit", chosen(request.MixtureLimit))
+	r.Mixture = pick(r, "mixture",
+		chosen(request.Mixture), when(strings.Contains(r.Task, ","), because(job.MixProportional, FromDefault)))
+	r.MixtureLimit = pick(r, "mixture-limit", chosen(request.MixtureLimit),
+		when(r.Mixture == job.MixProportional, because(job.DefaultMixtureLimit, FromDefault)))
 	r.Seed = pick(r, "seed", chosenOptional(request.Seed), because(r.Seed, FromDefault))
 
 	r.tasks, err = job.ParseTasks(r.Task, r.TaskConfigs...)
@@ -180,7 +185,7 @@ func (r *resolver) resolveMetrics() error {
 				Want: "it omitted for the built-in task " + task.Name() + "; choose them when you evaluate the result"}
 		}
 		if _, err := task.WithScoring(metrics, ""); err != nil {
-			return &job.SettingError{Name: "metrics", Found: list, Want: "others: " + err.Error()}
+			return &job.SettingError{Name: "metrics", Found: list, Want: "metrics of this task (" + err.Error() + ")"}
 		}
 	}
 
@@ -218,6 +223,7 @@ func (r *resolver) resolveMethod() {
 		when(r.family == job.Decoder, because(job.HeadLM, "a decoder-only model has no other head")),
 		when(!choosesByTask, r.inheritedHead()),
 		r.headForTask(auto))
+	r.ClassWeights = pick(r, "class-weights", chosen(r.request.ClassWeights))
 }
 
 // headForTask returns the head that the method and the task require. If auto is set, it also
@@ -233,11 +239,11 @@ func (r *resolver) headForTask(auto bool) candidate[string] {
 	return because(job.HeadLM, "the method and the task")
 }
 
-// resolveAdapter resolves the sizes and the initialization of the adapter.
-func (r *resolver) resolveAdapter() {
+// resolvePrompt resolves the sizes and the initialization of a prompt for a model of width dim.
+func (r *resolver) resolvePrompt(dim int) {
 	request := r.request
 	recipe := r.defaults
-	isDPT := r.Method == prompt.DPT
+	method, _ := prompt.Lookup(r.Method) // A method without a prompt gets the zero value.
 
 	r.Init = pick(r, "init", r.initialPath())
 	r.InitText = pick(r, "init-text", chosen(request.InitText))
@@ -247,29 +253,55 @@ func (r *resolver) resolveAdapter() {
 	r.PromptLayers = pick(r, "prompt-layers",
 		chosen(request.PromptLayers),
 		r.inheritedPromptLayers(),
-		r.defaultPromptLayers())
+		r.defaultPromptLayers(),
+		when(r.isLowRankPrompt(), because(adapter.LayersInput, recipe.source)))
 
-	choseInitialization := request.Init != "" || request.InitText != "" || r.InitStd != defaultStd
+	needsInit := request.Init == "" && request.InitText == "" && !r.PerLayer()
+	followsRecipe := r.isLowRankPrompt() && r.InitStd == defaultStd && slices.Contains(method.Inits, recipe.dptInit)
 	r.InitFrom = pick(r, "init-from",
 		chosen(request.InitFrom),
-		when(isDPT && !r.PerLayer() && !choseInitialization, because(recipe.dptInit, recipe.source)))
+		when(needsInit && followsRecipe, because(recipe.dptInit, recipe.source)),
+		when(needsInit, because(method.DefaultInit, "the method")))
 
 	r.PromptLength = pick(r, "prompt-length",
 		chosen(request.PromptLength),
 		r.inheritedPromptLength(),
 		because(recipe.promptLength, recipe.source))
-	r.Bottleneck = pick(r, "bottleneck", chosen(request.Bottleneck), r.inheritedBottleneck(), r.defaultBottleneck())
+	r.Bottleneck = pick(r, "bottleneck", chosen(request.Bottleneck), r.inheritedBottleneck(), r.defaultBottleneck(dim))
+}
 
-	// The rank, alpha and targets of an initial LoRA depend on the model's layers, so they stay zero
-	// until the job is loaded; see adapter.Options.WithLoRAOf.
-	inheritsLoRA := r.initial != nil && r.initial.Method == adapter.MethodLoRA
-	r.LoRARank = pick(r, "lora-r", chosen(request.LoRARank))
-	r.LoRAAlpha = pick(r, "lora-alpha", chosen(request.LoRAAlpha))
+// resolveLoRA resolves the shape of a LoRA. modelTargets are PEFT's default targets for the model.
+func (r *resolver) resolveLoRA(modelTargets []string) {
+	request := r.request
+	isLoRA := r.Method == adapter.MethodLoRA
+	var saved adapter.Shape
+	if r.initial != nil {
+		saved = r.initial.Shape
+	}
+	inherits := isLoRA && saved.Method == adapter.MethodLoRA
+
+	r.LoRARank = pick(r, "lora-r",
+		chosen(request.LoRARank),
+		when(inherits, because(saved.LoRARank, FromInitialAdapter)),
+		when(isLoRA, because(defaultLoRARank, FromDefault)))
+	r.LoRAAlpha = pick(r, "lora-alpha",
+		chosen(request.LoRAAlpha),
+		when(inherits, because(saved.LoRAAlpha, FromInitialAdapter)),
+		when(isLoRA, because(float64(r.LoRARank), "the rank")))
+
+	// Inherited targets are matched with the model's layers when the job is loaded; see
+	// adapter.Options.WithLoRAOf.
 	r.LoRATargets = pick(r, "target-modules",
 		chosen(request.LoRATargets),
-		when(!inheritsLoRA, because(recipe.loraTargets, recipe.source)))
+		when(inherits, because("", FromInitialAdapter)),
+		when(r.defaults.loraTargets != "", because(r.defaults.loraTargets, r.defaults.source)),
+		when(isLoRA, because(strings.Join(modelTargets, ","), "the model")))
+}
 
-	r.ClassWeights = pick(r, "class-weights", chosen(request.ClassWeights))
+// stepSettings are the settings that only gradient steps use.
+var stepSettings = []string{
+	"lr", "head-lr", "optimizer", "warmup", "weight-decay", "max-grad-norm", "batch-size", "micro-batch",
+	"exact-gradients", "group-by-length", "patience", "adam-beta1", "adam-beta2", "adam-epsilon",
 }
 
 // resolveOptimizer resolves the optimizer and its hyperparameters.
@@ -283,6 +315,9 @@ func (r *resolver) resolveOptimizer() {
 	r.Warmup = pick(r, "warmup", chosenOptional(request.Warmup), because(r.Warmup, FromDefault))
 	r.WeightDecay = pick(r, "weight-decay", chosenOptional(request.WeightDecay), because(r.WeightDecay, FromDefault))
 	r.MaxGradNorm = pick(r, "max-grad-norm", chosenOptional(request.MaxGradNorm), because(r.MaxGradNorm, FromDefault))
+	r.Beta1 = pick(r, "adam-beta1", because(r.Beta1, FromDefault))
+	r.Beta2 = pick(r, "adam-beta2", because(r.Beta2, FromDefault))
+	r.Epsilon = pick(r, "adam-epsilon", because(r.Epsilon, FromDefault))
 	r.RoundsGradients = !pick(r, "exact-gradients", chosenOptional(request.ExactGradients), r.defaultExactGradients())
 }
 

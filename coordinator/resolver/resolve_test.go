@@ -18,7 +18,7 @@ import (
 
 func resolve(t *testing.T, request resolver.Request, family job.Family) *resolver.Resolved {
 	t.Helper()
-	resolved, err := resolver.Resolve(request, resolver.Inputs{Family: family})
+	resolved, err := resolver.Resolve(request, resolver.Inputs{Family: family, Dim: 64, LoRATargets: []string{"q"}})
 	require.NoError(t, err, "%+v", request)
 	return resolved
 }
@@ -48,7 +48,7 @@ func TestRecipeSelection(t *testing.T) {
 		request resolver.Request
 		want    selected
 	}{
-		{resolver.Request{Task: "cb"}, selected{"demo", "dpt", ""}},
+		{resolver.Request{Task: "cb"}, selected{"demo", "dpt", "gaussian"}},
 		{resolver.Request{Model: "t5", Task: "cb,rte"}, selected{"standard", "t5", "vocabulary"}},
 		{resolver.Request{Model: "t5", Task: "wsc"}, selected{"standard", "record", "vocabulary"}},
 		{resolver.Request{Model: "t5", Task: "wsc,rte"}, selected{"standard", "t5", "vocabulary"}},
@@ -138,6 +138,8 @@ func TestOriginsNameTheRule(t *testing.T) {
 		{Name: "method", Value: "lora", Source: resolver.FromUser},
 		{Name: "lr", Value: "0.0003", Source: "recipe standard for LoRA on an encoder"},
 		{Name: "batch-size", Value: "32", Source: "recipe standard for an encoder"},
+		{Name: "lora-r", Value: "8", Source: resolver.FromDefault},
+		{Name: "lora-alpha", Value: "8", Source: "the rank"},
 		{Name: "seed", Value: "42", Source: resolver.FromDefault},
 	})
 }
@@ -263,9 +265,9 @@ func TestGenerationRecipe(t *testing.T) {
 		{t5, resolver.Request{}, resolved{"all", "muon", 0.3, ""}},
 		{t5, resolver.Request{Optimizer: "adamw"}, resolved{"all", "adamw", 0.3, ""}},
 		{t5, resolver.Request{PromptLayers: "input"}, resolved{"input", "muon", 10, "vocabulary"}},
-		{t5, resolver.Request{InitText: "text"}, resolved{"", "muon", 10, ""}},
-		{t5, resolver.Request{Method: "pt"}, resolved{"", "adamw", 0.3, ""}},
-		{t5, resolver.Request{Task: "cb"}, resolved{"", "adamw", 0.3, "vocabulary"}},
+		{t5, resolver.Request{InitText: "text"}, resolved{"input", "muon", 10, ""}},
+		{t5, resolver.Request{Method: "pt"}, resolved{"", "adamw", 0.3, "vocabulary"}},
+		{t5, resolver.Request{Task: "cb"}, resolved{"input", "adamw", 0.3, "vocabulary"}},
 
 		{decoder, resolver.Request{}, resolved{"all", "muon", 0.1, ""}},
 		{decoder, resolver.Request{PromptLayers: "input"}, resolved{"input", "muon", 0.03, "vocabulary"}},
@@ -339,6 +341,9 @@ func TestUnusedSettingsWithAnInitialAdapter(t *testing.T) {
 	} {
 		initial := &job.SavedAdapter{Path: "run"}
 		initial.Method = c.method
+		if c.method == "dpt" {
+			initial.Bottleneck = 2
+		}
 		c.request.Init = initial.Path
 
 		resolved, err := resolver.Resolve(c.request, resolver.Inputs{Family: c.family, Initial: initial})

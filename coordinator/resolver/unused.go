@@ -8,12 +8,6 @@ import (
 	"github.com/dptune/dpt/model/prompt"
 )
 
-// stepSettings are the settings that only gradient steps use.
-var stepSettings = []string{
-	"lr", "head-lr", "optimizer", "warmup", "weight-decay", "max-grad-norm", "batch-size", "micro-batch",
-	"exact-gradients", "group-by-length", "patience",
-}
-
 // Unused maps the name of each setting that the user chose, but that has no effect, to the reason.
 func (r *Resolved) Unused() map[string]string {
 	reasons := r.ineffective()

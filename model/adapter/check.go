@@ -218,14 +218,16 @@ func (file File) checkLoRA(base Base, logger *slog.Logger) error {
 	return nil
 }
 
-// Shape holds the options that determine the tensors of a saved adapter, apart from those of a
-// LoRA, which depend on the model; see [Options.WithLoRAOf]. Fields have the meanings documented in
+// Shape holds the options that determine the tensors of a saved adapter, apart from LoRA's
+// targets, which depend on the model; see [Options.WithLoRAOf]. Fields have the meanings documented in
 // [Options].
 type Shape struct {
 	Method       string
 	PromptLayers string
 	PromptLength int
 	Bottleneck   int
+	LoRARank     int
+	LoRAAlpha    float64
 }
 
 // HasInputPrompt reports whether the adapter prepends a prompt to the source.
@@ -251,20 +253,24 @@ func (file File) Shape() Shape {
 	switch {
 	case representative.LoRA != nil:
 		shape.Method = MethodLoRA
+		shape.LoRARank = file.LoRA.Rank
+		shape.LoRAAlpha = file.LoRA.Alpha
 	case hasPrompt && representative.Length > 0:
 		shape.Method = config.Method
 		shape.Bottleneck = config.Bottleneck
+	case representative.Length > 0: // The embeddings are usable without the method that computed them.
+		shape.Method = prompt.PT
 	}
 
-	if file.Prefix != nil && shape.Method != prompt.DPT { // The file has the prompts without their factors.
-		shape.Method = prompt.DPT
+	if file.Prefix != nil && !IsLowRankPrompt(shape.Method) { // The file has the prompts without their factors.
+		shape.Method = cmp.Or(file.Metadata[MethodKey], prompt.DPT)
 		shape.Bottleneck = 0
 	}
 	return shape
 }
 
-// WithLoRAOf returns o with the rank, alpha and targets of a saved LoRA, which may be nil, in place
-// of those that are zero. decoder is as in [Base.LoRA].
+// WithLoRAOf returns o with the targets of a saved LoRA, which may be nil, unless o has its
+// own. decoder is as in [Base.LoRA].
 func (o Options) WithLoRAOf(l *LoRA, base Base, decoder bool) Options {
 	if l == nil || o.Method != MethodLoRA {
 		return o
@@ -286,8 +292,6 @@ func (o Options) WithLoRAOf(l *LoRA, base Base, decoder bool) Options {
 		names = kinds
 	}
 
-	o.LoRARank = cmp.Or(o.LoRARank, l.Rank)
-	o.LoRAAlpha = cmp.Or(o.LoRAAlpha, l.Alpha)
 	o.LoRATargets = cmp.Or(o.LoRATargets, strings.Join(names, ","))
 	return o
 }

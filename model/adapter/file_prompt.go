@@ -28,19 +28,21 @@ func PromptFile(c prompt.Config, params []float32, metadata map[string]string) (
 	return file, nil
 }
 
-// Prompt finds the method whose tensors a prompt file holds, and returns its
-// configuration and parameters. A file with embeddings alone is "pt". It returns
-// false if no method has the file's factors.
+// Prompt returns the configuration and the parameters of a prompt file. Its method is the one that
+// the metadata names, or else the first with such tensors. A file with embeddings alone is "pt".
+// Prompt returns false if the method is unknown or has other tensors.
 func (file File) Prompt() (c prompt.Config, params []float32, ok bool) {
 	shapes := map[string][]int{}
 	for _, f := range file.Factors {
 		shapes[f.Name] = f.Shape
 	}
 
+	method := file.Metadata[MethodKey]
 	if len(shapes) == 0 {
+		method = prompt.PT
 		shapes[tensorPrompt] = []int{file.Length, file.Dim}
 	}
-	c, ok = prompt.Detect(file.Dim, file.Length, shapes)
+	c, ok = prompt.Detect(method, file.Dim, file.Length, shapes)
 	if !ok {
 		return c, nil, false
 	}

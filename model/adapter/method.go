@@ -15,6 +15,9 @@ const (
 	MethodHead = "head" // MethodHead trains only a linear head.
 )
 
+// MethodKey is the entry of an adapter's metadata that names its method.
+const MethodKey = "method"
+
 // Method is a training method: a prompt parameterization, LoRA, a linear probe or full fine-tuning.
 type Method struct {
 	Name    string         // Name is the value of Options.Method.
@@ -55,4 +58,11 @@ func LookupMethod(name string) (Method, error) {
 		}
 	}
 	return Method{}, fmt.Errorf("unknown method %q, want one of %s", name, strings.Join(MethodNames(), ", "))
+}
+
+// IsLowRankPrompt reports whether the named method computes a prompt from low-rank factors, as DPT
+// does.
+func IsLowRankPrompt(method string) bool {
+	m, err := prompt.Lookup(method)
+	return err == nil && m.HasFactors()
 }

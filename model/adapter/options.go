@@ -9,14 +9,14 @@ import (
 	"github.com/dptune/dpt/model/prompt"
 )
 
-// Options are a user's choices for an adapter. [Options.Resolve] turns them into a Config for one
-// model. A zero field selects a default only where its comment says so.
+// Options are the settings of an adapter. Package resolver assigns their defaults, and
+// [Options.Build] sizes the adapter for a model.
 type Options struct {
 	Method string // Method is one of MethodNames.
 	// PromptLength is the number of virtual tokens, c in the paper. Methods without a prompt ignore
 	// it.
 	PromptLength int
-	Bottleneck   int    // Bottleneck is b in the paper. Zero selects the method's default.
+	Bottleneck   int    // Bottleneck is b in the paper, or 0 if the method has none.
 	Init         string // Init is the path of an adapter to initialize from.
 	InitText     string // InitText is a text whose token embeddings initialize the prompt.
 	// InitFrom is one of InitFroms. Empty selects the method's default.
@@ -26,17 +26,17 @@ type Options struct {
 	// PromptLayers is one of PromptLayers. Empty selects LayersInput.
 	PromptLayers string `json:",omitempty"`
 
-	// LoRARank and LoRAAlpha are PEFT's r and lora_alpha. They default to 8 and to the rank.
+	// LoRARank and LoRAAlpha are PEFT's r and lora_alpha.
 	LoRARank  int     `json:",omitempty"`
 	LoRAAlpha float64 `json:",omitempty"`
-	// LoRATargets is a comma-separated list of module names, or AllLinear. It defaults to
-	// Base.DefaultTargets.
+	// LoRATargets is a comma-separated list of module names, or AllLinear. It is empty if the
+	// initial adapter supplies them; see WithLoRAOf.
 	LoRATargets string `json:",omitempty"`
 
 	// FitHead makes step 1 fit a linear head to all training examples; see FitConfig.
 	FitHead bool `json:",omitempty"`
-	// HeadLR is the peak learning rate of a linear head. It defaults to 0.005, or to the job's rate
-	// for MethodHead.
+	// HeadLR is the peak learning rate of a linear head. With MethodHead, it may be zero; see
+	// PeakLR.
 	HeadLR float64 `json:",omitempty"`
 	// ClassWeights is one of ClassWeightings. It defaults to "none".
 	ClassWeights string `json:",omitempty"`
@@ -56,16 +56,11 @@ var ClassWeightings = []string{"none", balanced}
 // balanced weights classes inversely to their frequency, as scikit-learn does.
 const balanced = "balanced"
 
-const (
-	defaultHeadLR   = 0.005
-	defaultLoRARank = 8
-)
-
 // FineTunes reports whether the method trains all weights of the model.
 func (o Options) FineTunes() bool { return o.Method == MethodFull }
 
 // HasFactors reports whether the method trains low-rank factors.
-func (o Options) HasFactors() bool { return o.Method == prompt.DPT || o.Method == MethodLoRA }
+func (o Options) HasFactors() bool { return IsLowRankPrompt(o.Method) || o.Method == MethodLoRA }
 
 // NeedsHead reports whether the method trains nothing but a linear head.
 func (o Options) NeedsHead() bool { return o.Method == MethodHead }
@@ -121,25 +116,30 @@ func (o Options) Initialization() string {
 // Validate checks the options that do not depend on the model or the task. It returns the first
 // violation, a *setting.Error.
 func (o Options) Validate() error {
-	lora := o.Method == MethodLoRA
-	other := "it omitted unless the method is " + MethodLoRA
 	names := MethodNames()
 	finiteStd := o.InitStd-o.InitStd == 0 // The difference is NaN otherwise.
 	return cmp.Or(
 		setting.Require(slices.Contains(names, o.Method), "method", o.Method, "one of "+strings.Join(names, ", ")),
-		setting.Require(o.Bottleneck >= 0 && o.Bottleneck <= 1<<20,
-			"bottleneck", o.Bottleneck, "0 (the method's default) to 1048576"),
 		setting.Require(o.InitStd > 0 && finiteStd, "init-std", o.InitStd, "a positive number"),
 		o.validateLayers(),
 		o.validatePrompt(),
 		setting.NotNegative("head-lr", o.HeadLR),
 		setting.OneOf("class-weights", o.ClassWeights, ClassWeightings),
-		setting.Between("lora-r", cmp.Or(o.LoRARank, defaultLoRARank), 1, MaxRank),
-		setting.NotNegative("lora-alpha", o.LoRAAlpha),
-		setting.Require(lora || o.LoRARank == 0, "lora-r", o.LoRARank, other),
-		setting.Require(lora || o.LoRAAlpha == 0, "lora-alpha", o.LoRAAlpha, other),
-		setting.Require(lora || o.LoRATargets == "", "target-modules", o.LoRATargets, other),
+		o.validateLoRA(),
 	)
+}
+
+func (o Options) validateLoRA() error {
+	if o.Method == MethodLoRA {
+		return cmp.Or(
+			setting.Between("lora-r", o.LoRARank, 1, MaxRank),
+			setting.Require(o.LoRAAlpha > 0, "lora-alpha", o.LoRAAlpha, "a positive number"))
+	}
+	const omit = "it omitted unless the method is " + MethodLoRA
+	return cmp.Or(
+		setting.Require(o.LoRARank == 0, "lora-r", o.LoRARank, omit),
+		setting.Require(o.LoRAAlpha == 0, "lora-alpha", o.LoRAAlpha, omit),
+		setting.Require(o.LoRATargets == "", "target-modules", o.LoRATargets, omit))
 }
 
 // validateLayers checks the settings that per-layer prompts restrict.
@@ -149,7 +149,8 @@ func (o Options) validateLayers() error {
 	}
 	const why = ", because per-layer prompts are not token embeddings"
 	return cmp.Or(
-		setting.Require(o.Method == prompt.DPT, "prompt-layers", o.PromptLayers, "input unless the method is dpt"),
+		setting.Require(IsLowRankPrompt(o.Method),
+			"prompt-layers", o.PromptLayers, "input unless the method is a low-rank prompt, such as dpt"),
 		setting.Require(o.InitText == "", "init-text", o.InitText, "it omitted"+why),
 		setting.Require(o.InitFrom == "" || o.InitFrom == prompt.InitGaussian, "init-from", o.InitFrom, "gaussian"+why))
 }
@@ -159,7 +160,10 @@ func (o Options) validatePrompt() error {
 	method := o.promptMethod()
 	omit := "it omitted with method " + o.Method
 	hasBottleneck := method != nil && method.Bottleneck != nil
-	bottleneck := setting.Require(o.Bottleneck == 0 || hasBottleneck, "bottleneck", o.Bottleneck, omit)
+	bottleneck := setting.Require(o.Bottleneck == 0, "bottleneck", o.Bottleneck, omit)
+	if hasBottleneck {
+		bottleneck = setting.Between("bottleneck", o.Bottleneck, 1, 1<<20)
+	}
 	if method == nil {
 		omit += ", which starts from the model's weights"
 		return cmp.Or(
@@ -195,8 +199,10 @@ func (o Options) validatePrompt() error {
 // ValidateHead checks the options against the presence of a linear head.
 func (o Options) ValidateHead(linear bool) error {
 	if linear {
-		return setting.Require(o.AllowsHead(),
-			"head", "linear", "lm with method ft; use method lora to adapt the encoder")
+		return cmp.Or(
+			setting.Require(o.AllowsHead(),
+				"head", "linear", "lm with method ft; use method lora to adapt the encoder"),
+			setting.Require(o.HeadLR > 0 || o.NeedsHead(), "head-lr", o.HeadLR, "a positive number"))
 	}
 	const omit = "it omitted without a linear head"
 	return cmp.Or(
@@ -224,22 +230,17 @@ func (o Options) PeakLR(lr float64) float64 {
 	return lr
 }
 
-// Resolve returns the adapter that valid options select for a model. classes is nil without a
+// Build returns the adapter that valid options select for a model. classes is nil without a
 // linear head, and lr is the optimizer's peak learning rate.
-func (o Options) Resolve(base Base, classes *Classes, lr float64) (*Adapter, error) {
-	c := Config{Method: o.Method, Dim: base.Dim, PromptLength: o.PromptVectors()}
-	c.Bottleneck = cmp.Or(o.Bottleneck, prompt.DefaultBottleneck(o.Method, c.Dim, c.PromptLength))
+func (o Options) Build(base Base, classes *Classes, lr float64) (*Adapter, error) {
+	c := Config{Method: o.Method, Dim: base.Dim, PromptLength: o.PromptVectors(), Bottleneck: o.Bottleneck}
 	if o.PerLayer() {
 		c.PromptLayers = o.PromptLayers
-		c.Bottleneck = cmp.Or(o.Bottleneck, defaultPrefixBottleneck)
 	}
 
 	if o.Method == MethodLoRA {
-		rank := cmp.Or(o.LoRARank, defaultLoRARank)
-		c.LoRA = &LoRAConfig{Rank: rank, Alpha: cmp.Or(o.LoRAAlpha, float64(rank)), Targets: base.DefaultTargets}
-		if o.LoRATargets != "" {
-			c.LoRA.Targets = strings.Split(strings.ReplaceAll(o.LoRATargets, " ", ""), ",")
-		}
+		targets := strings.Split(strings.ReplaceAll(o.LoRATargets, " ", ""), ",")
+		c.LoRA = &LoRAConfig{Rank: o.LoRARank, Alpha: o.LoRAAlpha, Targets: targets}
 	}
 
 	if classes != nil {
@@ -251,7 +252,7 @@ func (o Options) Resolve(base Base, classes *Classes, lr float64) (*Adapter, err
 func (o Options) head(dim int, c Classes, lr float64) *HeadConfig {
 	h := &HeadConfig{
 		Classes: len(c.Counts), Dim: dim, MultiLabel: c.MultiLabel,
-		LR: cmp.Or(o.HeadLR, defaultHeadLR), FeatureScale: c.FeatureScale,
+		LR: o.HeadLR, FeatureScale: c.FeatureScale,
 	}
 	if o.FitHead {
 		h.Fit = &FitConfig{Examples: c.Examples, Folds: c.Folds}

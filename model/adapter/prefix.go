@@ -29,9 +29,8 @@ const (
 	// rates.
 	PrefixRMSLimit = 0.4
 
-	prefixInitRMS           = 0.1 // RMS of new vectors if Options.InitStd is 1
-	defaultPrefixBottleneck = 4
-	prefixSuffix            = "." + tensorPrompt
+	prefixInitRMS = 0.1 // RMS of new vectors if Options.InitStd is 1
+	prefixSuffix  = "." + tensorPrompt
 )
 
 // Prefix holds per-layer prompts: prefix tuning (Li and Liang, 2021) whose keys and values come
@@ -154,7 +153,7 @@ func (b Base) CheckPrefix(x *Prefix, lora *LoRA) error {
 // prefixLayers returns the names of the sublayers that have a prompt.
 func (b Base) prefixLayers(c Config) (names []string, _ error) {
 	knownLayers := c.PromptLayers == LayersDecoder || c.PromptLayers == LayersAll
-	if c.Method != prompt.DPT || !knownLayers {
+	if !IsLowRankPrompt(c.Method) || !knownLayers {
 		return nil, fmt.Errorf("method %s does not support the prompt layers %q", c.Method, c.PromptLayers)
 	}
 	if b.Attention == nil {
@@ -228,7 +227,7 @@ func (a *Adapter) prefixFile(params []float32) (File, error) {
 func (file File) Layer(name string) (layer File) {
 	for _, l := range file.Prefix.Layers {
 		if l.Name == name {
-			layer = File{Length: file.Prefix.Length, Dim: file.Dim, Embeddings: l.Embeddings}
+			layer = File{Length: file.Prefix.Length, Dim: file.Dim, Embeddings: l.Embeddings, Metadata: file.Metadata}
 		}
 	}
 	for _, f := range file.Factors {
@@ -250,8 +249,8 @@ func (file *File) readLayer(f *checkpoint.File, name string) error {
 	file.Dim = embeddings.Shape[1]
 	file.Prefix.Layers = append(file.Prefix.Layers, LayerPrompt{name, embeddings.Data})
 
-	for _, factor := range []string{name + "." + tensorA, name + "." + tensorB} {
-		if f.Has(factor) {
+	for _, short := range layerTensors() {
+		if factor := name + "." + short; f.Has(factor) {
 			t, err := readFactor(f, factor)
 			if err != nil {
 				return err
@@ -285,5 +284,20 @@ func isLayerFactor(f *checkpoint.File, name string) bool {
 		return false
 	}
 	layer, factor := name[:dot], name[dot+1:]
-	return (factor == tensorA || factor == tensorB) && f.Has(layer+prefixSuffix)
+	return f.Has(layer+prefixSuffix) && slices.Contains(layerTensors(), factor)
+}
+
+// layerTensors returns the sorted names of the tensors that a per-layer prompt of any method trains.
+func layerTensors() (names []string) {
+	for _, method := range prompt.Names() {
+		if !IsLowRankPrompt(method) {
+			continue
+		}
+		smallest := prompt.Config{Method: method, Dim: 1, Length: 1, Bottleneck: 1}
+		for _, t := range smallest.Tensors() {
+			names = append(names, t.Name)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
 }

@@ -16,7 +16,7 @@ var twoStacks = Base{Dim: 64, Features: 64, Attention: []Attention{
 }}
 
 func perLayer(layers string) Options {
-	return Options{Method: "dpt", PromptLength: 10, PromptLayers: layers, InitStd: 1}
+	return Options{Method: "dpt", PromptLength: 10, Bottleneck: 4, PromptLayers: layers, InitStd: 1}
 }
 
 func must[T any](v T, err error) T {
@@ -36,7 +36,7 @@ func TestPromptLayers(t *testing.T) {
 		{LayersInput, nil, 1}, {LayersAll, nil, 3}, {LayersDecoder, nil, 2},
 		{LayersAll, head, 1}, {LayersDecoder, head, 0},
 	} {
-		a, err := perLayer(c.layers).Resolve(twoStacks, c.classes, 1)
+		a, err := perLayer(c.layers).Build(twoStacks, c.classes, 1)
 		require.Equalf(t, c.prompts == 0, err != nil, "%+v: got error %v", c, err)
 
 		if err != nil {
@@ -54,7 +54,7 @@ func TestPromptLayers(t *testing.T) {
 
 func TestPerLayerFilesInitializeJobs(t *testing.T) {
 	o := perLayer(LayersAll)
-	a := must(o.Resolve(twoStacks, nil, 1))
+	a := must(o.Build(twoStacks, nil, 1))
 	params := must(a.Init(o, Start{Seed: 1}))
 	file := must(a.File(params, nil))
 
@@ -87,7 +87,7 @@ func TestPerLayerFilesInitializeJobs(t *testing.T) {
 
 	for layers, want := range map[string]string{LayersInput: "prompt layers", LayersDecoder: "3 attention sublayers"} {
 		o.PromptLayers = layers
-		_, err := must(o.Resolve(twoStacks, nil, 1)).Init(o, saved)
+		_, err := must(o.Build(twoStacks, nil, 1)).Init(o, saved)
 		assert.ErrorContains(t, err, want, layers)
 	}
 }

@@ -18,7 +18,9 @@ import (
 
 	"github.com/dptune/dpt/internal/gauss"
 	"github.com/dptune/dpt/internal/testutil"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/prompt"
 	"github.com/dptune/dpt/model/t5"
 )
 
@@ -178,4 +180,17 @@ func (b *builder) ones(name string, n int) {
 		v[i] = factor
 	}
 	b.tensors = append(b.tensors, checkpoint.F32(name, []int{n}, v))
+}
+
+// SetMethod selects a method with sizes that suit the embedded model. It is for tests that write
+// their settings by hand, which get no defaults.
+func SetMethod(o *adapter.Options, method string) {
+	const embeddedDim = 64
+	o.Method = method
+	o.Bottleneck = prompt.DefaultBottleneck(method, embeddedDim, o.PromptLength)
+	if method == adapter.MethodLoRA {
+		o.LoRARank = 8
+		o.LoRAAlpha = 8
+		o.LoRATargets = "q,v"
+	}
 }

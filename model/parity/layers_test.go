@@ -27,7 +27,7 @@ func TestPerLayerPrompts(t *testing.T) {
 				golden := tensors(t, name+"/layers.safetensors")
 				want := expected[layers]
 				o := adapter.Options{Method: "dpt", PromptLength: length, Bottleneck: bottleneck, PromptLayers: layers}
-				a, err := o.Resolve(b.Base(), nil, 0)
+				a, err := o.Build(b.Base(), nil, 0)
 				require.NoError(t, err)
 
 				var params []float32
@@ -65,7 +65,7 @@ func TestPerLayerPromptsInEncoder(t *testing.T) {
 	b := backbone(t, "encoders/roberta")
 	golden := tensors(t, "encoders/roberta-layers.safetensors")
 	o := adapter.Options{Method: "dpt", PromptLength: 5, Bottleneck: 2, PromptLayers: adapter.LayersAll}
-	a, err := o.Resolve(b.Base(), &adapter.Classes{Counts: []int{1, 1}, FeatureScale: 1}, 0)
+	a, err := o.Build(b.Base(), &adapter.Classes{Counts: []int{1, 1}, FeatureScale: 1}, 0)
 	require.NoError(t, err)
 	params := golden("params", a.Size())
 	w, err := a.Weights(params)

@@ -85,9 +85,9 @@ func (p Preprocessor) ForAdapter(metadata map[string]string) Preprocessor {
 	return p
 }
 
-// WarnOfGuessedLengths logs the lengths that neither [Config] nor the metadata of the named adapter
+// warnOfGuessedLengths logs the lengths that neither [Config] nor the metadata of an adapter
 // sets. PEFT drops the metadata when it saves an adapter, and other lengths change its predictions.
-func (p Preprocessor) WarnOfGuessedLengths(name string, metadata map[string]string, logger *slog.Logger) {
+func (p Preprocessor) warnOfGuessedLengths(metadata map[string]string, logger *slog.Logger) {
 	var guessed []any
 	if p.defaultSource && metadata["max_source_length"] == "" {
 		guessed = append(guessed, "max_source_length", p.defaults.Source)
@@ -96,7 +96,7 @@ func (p Preprocessor) WarnOfGuessedLengths(name string, metadata map[string]stri
 		guessed = append(guessed, "max_target_length", p.defaults.Target)
 	}
 	if guessed != nil {
-		logger.With("adapter", name).Warn("the adapter does not record these lengths, so those of a default job "+
+		logger.Warn("the adapter does not record these lengths, so those of a default job "+
 			"are used; set them if it was trained with others", guessed...)
 	}
 }

@@ -221,7 +221,7 @@ func (cfg Config) openBackbone() (*model.Backbone, error) {
 // SetAdapter replaces the adapter, and the schema and the tokenizer with its own, without
 // reloading the model. The name identifies the adapter in messages.
 func (p *Pipeline) SetAdapter(name string, file adapter.File) error {
-	schemas, err := CheckAdapter(p.backbone, name, file, p.logger)
+	schemas, err := p.pre.CheckAdapter(p.backbone, name, file, p.logger)
 	if err != nil {
 		return err
 	}
@@ -235,14 +235,15 @@ func (p *Pipeline) SetAdapter(name string, file adapter.File) error {
 	p.schema = schemas[0]
 	p.pre = p.pre.ForAdapter(file.Metadata)
 	p.pre.Tokenizer = tok
-	p.pre.WarnOfGuessedLengths(name, file.Metadata, p.logger)
 	return nil
 }
 
 // CheckAdapter verifies that an untrusted adapter is valid for a model, and that its shapes,
 // templates and labels are within the limits. It returns the schema of each task, or one zero
 // schema if there is none. See [adapter.File.Check].
-func CheckAdapter(b *model.Backbone, name string, file adapter.File, logger *slog.Logger) ([]*Schema, error) {
+func (p Preprocessor) CheckAdapter(
+	b *model.Backbone, name string, file adapter.File, logger *slog.Logger,
+) ([]*Schema, error) {
 	base := adapter.Model{Base: b.Base(), Name: hub.NameOf(b.Name()), Digest: b.Digest()}
 	logger = logger.With("adapter", name)
 	schemas, err := schemasOf(file.Metadata)
@@ -271,6 +272,7 @@ func CheckAdapter(b *model.Backbone, name string, file adapter.File, logger *slo
 		}
 	}
 
+	p.warnOfGuessedLengths(file.Metadata, logger)
 	return schemas, nil
 }
 

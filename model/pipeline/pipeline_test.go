@@ -142,11 +142,11 @@ func FuzzParseInput(f *testing.F) {
 		f.Add([]byte(seed))
 	}
 
-	schema, err := SchemaFromMetadata(map[string]string{dataset.TaskKey: "cb"}, "")
+	schemas, err := schemasOf(map[string]string{dataset.TaskKey: "cb"})
 	require.NoError(f, err)
 	pre := Preprocessor{Encoder: objective.Encoder{Tokenizer: tokenizer.NewByteLevel(0), MaxSource: 8}}
 	f.Fuzz(func(t *testing.T, data []byte) {
-		if in, err := pre.ParseInput(schema, data); err == nil {
+		if in, err := pre.ParseInput(schemas[0], data); err == nil {
 			assert.GreaterOrEqual(t, in.Tokens(), 1)
 			assert.LessOrEqual(t, in.Tokens(), 8)
 		}

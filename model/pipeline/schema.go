@@ -1,7 +1,6 @@
 package pipeline
 
 import (
-	"cmp"
 	"fmt"
 	"strings"
 
@@ -43,28 +42,6 @@ func schemasOf(metadata map[string]string) ([]*Schema, error) {
 	}
 
 	return schemas, nil
-}
-
-// SchemaFromMetadata returns the schema of the named task in an adapter's metadata, or of the first
-// task if name is empty. An adapter without tasks has the zero Schema.
-func SchemaFromMetadata(metadata map[string]string, name string) (*Schema, error) {
-	schemas, err := schemasOf(metadata)
-	if err != nil {
-		return nil, err
-	}
-	return FindSchema(schemas, name)
-}
-
-// FindSchema returns the schema of the named task, or the first if name is empty.
-func FindSchema(schemas []*Schema, name string) (*Schema, error) {
-	var names []string
-	for _, schema := range schemas {
-		if name == "" || schema.Task.Name() == name {
-			return schema, nil
-		}
-		names = append(names, cmp.Or(schema.Task.Name(), "none"))
-	}
-	return nil, fmt.Errorf("found task %q, want one of the adapter's: %s", name, strings.Join(names, ", "))
 }
 
 // CheckText returns an error if the schema's adapter cannot generate or score text.

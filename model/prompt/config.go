@@ -117,10 +117,15 @@ func (c Config) Size() int {
 	return n
 }
 
-// Detect infers the configuration of a length×dim prompt from its tensors' names and shapes. It
-// returns false if no method matches.
-func Detect(dim, length int, shapes map[string][]int) (Config, bool) {
+// Detect infers the configuration of a length×dim prompt from its tensors' names and shapes. Two
+// methods may have the same tensors, so pass the method's name unless it is unknown. Detect returns
+// false if no method matches.
+func Detect(method string, dim, length int, shapes map[string][]int) (Config, bool) {
 	for _, m := range registry {
+		if method != "" && method != m.Name {
+			continue
+		}
+
 		c := Config{Method: m.Name, Dim: dim, Length: length}
 		if b := m.Bottleneck; b != nil {
 			shape := shapes[b.tensor]

@@ -35,6 +35,13 @@ type Method struct {
 	probe func(c Config, params [][]float32, rows []float32) Probe
 }
 
+// HasFactors reports whether the method trains low-rank factors. Such a method gets the same recipes
+// as DPT, and supports Muon and per-layer prompts.
+func (m Method) HasFactors() bool {
+	tensors := m.tensors(Config{Dim: 1, Length: 1, Bottleneck: 1})
+	return slices.ContainsFunc(tensors, func(t Tensor) bool { return t.Factor })
+}
+
 // Bottleneck describes a method's inner dimension, Config.Bottleneck.
 type Bottleneck struct {
 	Meaning     string // description for help text

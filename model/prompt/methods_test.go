@@ -268,16 +268,16 @@ func TestDetect(t *testing.T) {
 		for _, part := range cfg.Tensors() {
 			shapes[part.Name] = part.Shape
 		}
-		got, ok := Detect(cfg.Dim, cfg.Length, shapes)
+		got, ok := Detect("", cfg.Dim, cfg.Length, shapes)
 		assert.Truef(t, ok, "(%v)", ok)
 		assert.Equal(t, cfg, got)
 
 		shapes["more"] = []int{1}
-		got, ok = Detect(cfg.Dim, cfg.Length, shapes)
+		got, ok = Detect("", cfg.Dim, cfg.Length, shapes)
 		assert.Falsef(t, ok, "%+v with one tensor more is detected as %+v", cfg, got)
 	}
 
-	_, ok := Detect(3, 2, map[string][]int{"A": {3}, "B": {1, 2}})
+	_, ok := Detect("", 3, 2, map[string][]int{"A": {3}, "B": {1, 2}})
 	assert.False(t, ok, "A of one dimension is detected")
 }
 

@@ -113,8 +113,8 @@ func TestConcurrentQueries(t *testing.T) {
 	backbone := open(t)
 	list := files(t, 5)
 	for _, layers := range []string{adapter.LayersAll, adapter.LayersDecoder} {
-		o := adapter.Options{Method: "dpt", PromptLength: 3, PromptLayers: layers, InitStd: 3}
-		a, err := o.Resolve(backbone.Base(), nil, 0)
+		o := adapter.Options{Method: "dpt", PromptLength: 3, Bottleneck: 4, PromptLayers: layers, InitStd: 3}
+		a, err := o.Build(backbone.Base(), nil, 0)
 		require.NoError(t, err)
 		params, errInit := a.Init(o, adapter.Start{})
 		file, err := a.File(params, nil)

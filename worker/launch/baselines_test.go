@@ -13,6 +13,7 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/internal/testutil"
+	"github.com/dptune/dpt/model/modeltest"
 )
 
 // TestBaselines compares the untuned baseline of a prompt with a new LoRA adapter, which leaves the
@@ -23,7 +24,7 @@ func TestBaselines(t *testing.T) {
 	train := func(method, template string) (res *coordinator.Result, last *coordpb.Job) {
 		s := job.PaperSettings()
 		s.Task = "cb"
-		s.Method = method
+		modeltest.SetMethod(&s.Options, method)
 		s.Template = template
 		s.Steps = 1
 		s.BatchSize = 2

@@ -1,16 +1,36 @@
-// Package train trains a job on one machine, within the calling process.
+// Package train trains a job within the calling process. It is the place to start with the Go API,
+// which has four packages:
+//
+//   - [github.com/dptune/dpt/coordinator/resolver] completes your choices, a Request, to the
+//     settings of a job. The command line uses it too, so equal choices train the same job.
+//   - This package trains that job on one machine, and writes a run directory.
+//   - [github.com/dptune/dpt/coordinator/client] submits it to a cluster instead, watches it and
+//     downloads the same directory.
+//   - [github.com/dptune/dpt/model/pipeline] loads a run directory and predicts.
+//
+// Without error handling, a classifier takes these calls:
+//
+//	settings, err := resolver.Load(ctx, resolver.Request{
+//		Data:    "train.csv",
+//		Columns: &resolver.Columns{Text: []string{"text"}, Label: "label"},
+//	}, nil)
+//	result, err := train.Run(ctx, train.Config{Settings: settings, Out: "runs/support"})
+//	p, err := pipeline.Open(ctx, pipeline.Config{Adapter: "runs/support"})
+//	input, err := p.Row(map[string]string{"text": "My card has not arrived."})
+//	predictions, err := p.Predict(ctx, input)
+//
+// Zero values select the defaults of the command line. The API also includes the types of other
+// packages that appear in the signatures of these four. Everything else may change in any release.
 package train
 
 import (
 	"context"
-	"encoding/json"
-	"fmt"
 	"log/slog"
 
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/worker/launch"
 )
@@ -42,23 +62,14 @@ type Config struct {
 
 // Result summarizes a finished job. Its files are in Config.Out.
 type Result struct {
-	Steps        int64        // Steps is the number of steps trained.
-	AdapterStep  int64        // AdapterStep is the step from which the saved adapter comes.
-	StoppedEarly string       // StoppedEarly says why early stopping ended the job, or is empty.
-	Seconds      float64      // Seconds is the time of all steps and evaluations, across restarts.
-	StateDigest  string       // StateDigest is the BLAKE3 of the last trainer state, in hexadecimal.
-	Evaluations  []Evaluation // Evaluations is in the order of the steps.
-	Untuned      *Evaluation  // Untuned is the evaluation of the model without an adapter, or nil.
-}
+	Steps        int64   // Steps is the number of steps trained.
+	AdapterStep  int64   // AdapterStep is the step from which the saved adapter comes.
+	StoppedEarly string  // StoppedEarly says why early stopping ended the job, or is empty.
+	Seconds      float64 // Seconds is the time of all steps and evaluations, across restarts.
+	StateDigest  string  // StateDigest is the BLAKE3 of the last trainer state, in hexadecimal.
 
-// Evaluation holds the scores of the state after a step.
-type Evaluation struct {
-	Step     int64
-	Split    string
-	Examples int64
-	Loss     float64         // Loss is the mean over the target tokens, in nats.
-	Metrics  dataset.Metrics // Metrics are in percent.
-	Score    float64         // Score selects the best state; higher is better.
+	Evaluations []*coordpb.JobEvaluation // Evaluations is in the order of the steps.
+	Untuned     *coordpb.JobEvaluation   // Untuned scores the model without an adapter, or is nil.
 }
 
 // Run runs a job to completion and writes its outputs to cfg.Out. If ctx is canceled, the error
@@ -80,23 +91,11 @@ func Run(ctx context.Context, cfg Config) (*Result, error) {
 		Steps: int64(finished.Steps), AdapterStep: int64(finished.AdapterStep), StoppedEarly: finished.StoppedEarly,
 		Seconds: finished.Seconds, StateDigest: finished.StateDigest.String(),
 	}
-	for _, committed := range finished.Evaluations {
-		e, err := evaluationOf(committed)
-		if err != nil {
-			return nil, err
-		}
-		result.Evaluations = append(result.Evaluations, *e)
+	for _, e := range finished.Evaluations {
+		result.Evaluations = append(result.Evaluations, outputs.EvalProto(e))
 	}
 	if finished.Untuned != nil {
-		result.Untuned, err = evaluationOf(*finished.Untuned)
-	}
-	return result, err
-}
-
-func evaluationOf(e coordinator.Evaluation) (*Evaluation, error) {
-	result := &Evaluation{Step: int64(e.Step), Split: e.Split, Examples: e.Examples, Loss: e.Loss, Score: e.Score}
-	if err := json.Unmarshal(e.Metrics, &result.Metrics); err != nil {
-		return nil, fmt.Errorf("metrics of step %d: %w", e.Step, err)
+		result.Untuned = outputs.EvalProto(*finished.Untuned)
 	}
 	return result, nil
 }

@@ -188,6 +188,10 @@ func (e *Estimate) Print(w io.Writer) error {
 		task, s.TrainExamples, s.Method, s.Parameters, tiny.NameOf(s.Model))
 	fmt.Fprintf(w, "Steps:       %d of %d examples in micro-batches of %d, %s each: %s\n",
 		e.Steps, s.BatchSize, s.MicroBatch, formatDuration(e.StepTime), formatDuration(e.Training()))
+	fmt.Fprintf(w, "Lengths:     up to %d source tokens and %d target tokens\n", s.MaxSourceLength, s.MaxTargetLength)
+	if s.LoRA != nil {
+		fmt.Fprintf(w, "LoRA:        adapts %s\n", strings.Join(s.LoRA.Targets, ", "))
+	}
 	if s.RoundsGradients {
 		fmt.Fprintln(w, "Gradients:   rounded to reduce the traffic; pass --exact-gradients to keep every bit")
 	} else {

@@ -53,7 +53,7 @@ func TestRun(t *testing.T) {
 	assert.Zero(t, e.Evaluations, "without evaluation")
 	assert.Zero(t, e.Evaluating(), "without evaluation")
 
-	s.Method = adapter.MethodFull
+	modeltest.SetMethod(&s.Options, adapter.MethodFull)
 	_, err = Run(t.Context(), s, model.Options{}, 0, slog.New(slog.DiscardHandler))
 	assert.ErrorContains(t, err, "does not support --method ft", "full fine-tuning")
 }

@@ -24,6 +24,7 @@ import (
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/modeltest"
 	"github.com/dptune/dpt/worker"
 )
 
@@ -62,8 +63,9 @@ func (c *choices) job(t *testing.T, dir string) job.Settings {
 	s.Task = "t"
 	s.TaskConfigs = []dataset.TaskConfig{d}
 	s.Data = dir
-	s.Method = choose(c, "dpt", "pt", "lora", "head")
+	modeltest.SetMethod(&s.Options, choose(c, "dpt", "pt", "lora", "head"))
 	s.Head = choose(c, "auto", "lm", "linear")
+	s.HeadLR = choose(c, 0, 0.005)
 	s.Steps = choose[int64](c, 2, 1)
 	s.Shots = choose(c, 0, 1, 1<<30)
 	s.BatchSize = choose(c, 2, 1, 16)

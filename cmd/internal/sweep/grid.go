@@ -7,7 +7,9 @@ package sweep
 
 import (
 	"cmp"
+	"context"
 	"fmt"
+	"log/slog"
 	"maps"
 	"regexp"
 	"slices"
@@ -203,7 +205,12 @@ func (g Grid) RunSettings(run Run) (job.Settings, error) {
 		request.LR = &run.LR
 	}
 
-	resolved, err := resolver.Resolve(request, resolver.Inputs{Family: g.families[run.Model], Task: g.columnTask})
+	inputs := resolver.Inputs{Family: g.families[run.Model], Task: g.columnTask}
+	if model, err := job.Inspect(context.Background(), nil, job.Files{Model: run.Model}, slog.Default()); err == nil {
+		inputs.Dim = model.Dim
+		inputs.LoRATargets = model.LoRATargets
+	}
+	resolved, err := resolver.Resolve(request, inputs)
 	if err != nil {
 		return job.Settings{}, err
 	}

@@ -264,7 +264,7 @@ func commitStep(m *Machine, e *fsmpb.StepCommitted) error {
 	// Nothing fails from here on.
 	for i, s := range all {
 		m.history = chainHistory(m.history, ids.Step(s.Step), batches[i], states[i])
-		addRecord(m, recordOf(s))
+		addRecord(m, RecordOf(s))
 		epoch := int((s.Step - 1) / m.job.StepsPerEpoch)
 		for len(m.epochs) <= epoch {
 			m.epochs = append(m.epochs, EpochStat{})

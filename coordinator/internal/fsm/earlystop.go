@@ -55,7 +55,7 @@ func (m *Machine) StoppedEarly() string {
 }
 
 // StoppedEarly describes why early stopping ended the job, or returns "".
-func (e *Ended) StoppedEarly() string {
+func (e *Summary) StoppedEarly() string {
 	return stoppedEarly(e.Status, e.Step, e.TotalSteps, e.Evaluations)
 }
 

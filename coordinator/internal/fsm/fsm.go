@@ -106,7 +106,7 @@ type Machine struct {
 
 	// Written by JobQueued, JobStarted and the entries that end a job.
 	queue []Queued
-	ended []*Ended // Oldest first.
+	ended []*Summary // Oldest first.
 }
 
 // New returns an empty machine.

@@ -49,8 +49,8 @@ const (
 	Cancelled Status = "cancelled"
 )
 
-// Ended summarizes a job that has ended.
-type Ended struct {
+// Summary holds the committed facts that the status of a job reports.
+type Summary struct {
 	Queued
 	Status      Status
 	Reason      string   // The failure reason, if any.
@@ -68,7 +68,7 @@ type Ended struct {
 
 // Archive returns a read-only copy of the machine from when the job ended. It is nil if the job
 // never ran or is not among the most recent.
-func (e *Ended) Archive() *Machine { return e.archive }
+func (e *Summary) Archive() *Machine { return e.archive }
 
 // Request returns the current job as it was submitted.
 func (m *Machine) Request() Queued { return m.request }
@@ -77,7 +77,7 @@ func (m *Machine) Request() Queued { return m.request }
 func (m *Machine) Queue() []Queued { return m.queue }
 
 // Ended returns the ended jobs, oldest first.
-func (m *Machine) Ended() []*Ended { return m.ended }
+func (m *Machine) Ended() []*Summary { return m.ended }
 
 // Seconds returns the total time of the job's committed steps and evaluations.
 func (m *Machine) Seconds() float64 { return m.seconds }
@@ -103,7 +103,7 @@ func (m *Machine) Status() Status {
 // isNameTaken reports whether any known job has the ID or the name.
 func isNameTaken(m *Machine, id, name string) bool {
 	taken := func(q Queued) bool { return q.ID == id || q.Name == name }
-	takenByEnded := func(e *Ended) bool { return taken(e.Queued) }
+	takenByEnded := func(e *Summary) bool { return taken(e.Queued) }
 	return taken(m.request) || slices.ContainsFunc(m.queue, taken) || slices.ContainsFunc(m.ended, takenByEnded)
 }
 
@@ -154,7 +154,7 @@ func cancelJob(m *Machine, e *fsmpb.JobCancelled) error {
 	if i := slices.IndexFunc(m.queue, func(q Queued) bool { return q.ID == e.JobId }); i >= 0 {
 		q := m.queue[i]
 		m.queue = slices.Delete(slices.Clone(m.queue), i, i+1)
-		ended := &Ended{Queued: q, Status: Cancelled, Reason: e.Reason}
+		ended := &Summary{Queued: q, Status: Cancelled, Reason: e.Reason}
 		if e.Reason != "" {
 			ended.Status = Failed
 		}
@@ -197,10 +197,9 @@ func prioritizeJob(m *Machine, e *fsmpb.JobPrioritized) error {
 	return nil
 }
 
-// archiveJob adds the current job to the ended jobs.
-func (m *Machine) archiveJob() {
-	m.offer = nil
-	e := &Ended{
+// Summary summarizes the current job.
+func (m *Machine) Summary() *Summary {
+	e := &Summary{
 		Queued:      m.request,
 		Status:      m.Status(),
 		Step:        m.step,
@@ -216,6 +215,13 @@ func (m *Machine) archiveJob() {
 	if m.failure != nil {
 		e.Reason = m.failure.Reason
 	}
+	return e
+}
+
+// archiveJob adds the current job to the ended jobs.
+func (m *Machine) archiveJob() {
+	m.offer = nil
+	e := m.Summary()
 
 	archive := *m
 	archive.queue = nil
@@ -228,7 +234,7 @@ func (m *Machine) archiveJob() {
 
 // addEnded appends an ended job and enforces keptEnded, largeBudget and keptArchives. Slices
 // returned by Ended remain valid.
-func addEnded(m *Machine, e *Ended) {
+func addEnded(m *Machine, e *Summary) {
 	excess := max(0, len(m.ended)+1-keptEnded)
 	m.ended = append(slices.Clip(m.ended[excess:]), e)
 
@@ -314,7 +320,7 @@ func queuedOf(e *fsmpb.JobQueued) Queued {
 	return Queued{ID: e.GetJobId(), Name: e.GetName(), Request: e.GetRequest()}
 }
 
-func (e *Ended) proto() (*fsmpb.JobEnded, error) {
+func (e *Summary) proto() (*fsmpb.JobEnded, error) {
 	p := &fsmpb.JobEnded{
 		Job:         e.Queued.proto(),
 		Status:      string(e.Status),
@@ -343,8 +349,8 @@ func (e *Ended) proto() (*fsmpb.JobEnded, error) {
 	return p, nil
 }
 
-func endedOf(p *fsmpb.JobEnded) (*Ended, error) {
-	ended := &Ended{
+func endedOf(p *fsmpb.JobEnded) (*Summary, error) {
+	ended := &Summary{
 		Queued:     queuedOf(p.Job),
 		Status:     Status(p.Status),
 		Reason:     p.Reason,

@@ -32,7 +32,7 @@ func withCheckpoint(q Queued, m Machine) Queued {
 
 // resumeJob moves an ended job to the end of the queue.
 func resumeJob(m *Machine, e *fsmpb.JobResumed) error {
-	i := slices.IndexFunc(m.ended, func(o *Ended) bool { return o.ID == e.JobId })
+	i := slices.IndexFunc(m.ended, func(o *Summary) bool { return o.ID == e.JobId })
 	switch {
 	case i < 0:
 		return reject("resume job %s: no such job has ended", e.JobId)

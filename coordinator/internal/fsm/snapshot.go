@@ -212,7 +212,7 @@ func (m *Machine) Restore(data []byte) error {
 
 	excess := max(0, len(snapshot.Recent)-recentSteps)
 	for _, r := range snapshot.Recent[excess:] {
-		addRecord(restored, recordOf(r))
+		addRecord(restored, RecordOf(r))
 	}
 
 	for _, c := range snapshot.Coordinators {
@@ -262,93 +262,4 @@ func (m *Machine) Restore(data []byte) error {
 
 	*m = *restored
 	return nil
-}
-
-// Proto converts the evaluation to the body of a log entry.
-func (e Evaluation) Proto() *fsmpb.EvaluationCommitted {
-	var sample *fsmpb.Selection
-	if s := e.Sample; s != nil {
-		sample = &fsmpb.Selection{Score: s.Score, Loss: s.Loss}
-	}
-
-	return &fsmpb.EvaluationCommitted{
-		Step:     int64(e.Step),
-		Split:    e.Split,
-		Loss:     e.Loss,
-		Metrics:  e.Metrics,
-		Score:    e.Score,
-		Examples: e.Examples,
-		Seconds:  e.Seconds,
-		Probe:    e.Probe,
-		Report:   e.Report,
-		Untuned:  e.Untuned,
-		Sample:   sample,
-
-		BaselineSampleMetrics: e.BaselineSampleMetrics,
-	}
-}
-
-func evaluationOf(e *fsmpb.EvaluationCommitted) Evaluation {
-	var sample *Selection
-	if s := e.Sample; s != nil {
-		sample = &Selection{s.Score, s.Loss}
-	}
-
-	return Evaluation{
-		Step:     ids.Step(e.Step),
-		Split:    e.Split,
-		Loss:     e.Loss,
-		Metrics:  e.Metrics,
-		Score:    e.Score,
-		Examples: e.Examples,
-		Seconds:  e.Seconds,
-		Probe:    e.Probe,
-		Report:   e.Report,
-		Untuned:  e.Untuned,
-		Sample:   sample,
-
-		BaselineSampleMetrics: e.BaselineSampleMetrics,
-	}
-}
-
-func (r StepRecord) proto() *fsmpb.StepCommitted {
-	return &fsmpb.StepCommitted{
-		Generation:   uint64(r.Generation),
-		Step:         int64(r.Step),
-		BatchDigest:  r.BatchDigest[:],
-		StateDigest:  r.StateDigest[:],
-		LossSum:      r.LossSum,
-		Tokens:       r.Tokens,
-		LearningRate: r.LearningRate,
-		GradNorm:     r.GradNorm,
-		Seconds:      r.Seconds,
-		Workers:      int32(r.Workers),
-		Epoch:        r.Epoch,
-		BatchTokens:  r.BatchTokens,
-
-		AllReduceBytes: r.AllReduceBytes,
-		UploadBytes:    r.UploadBytes,
-	}
-}
-
-func recordOf(e *fsmpb.StepCommitted) StepRecord {
-	r := StepRecord{
-		Generation:   ids.Generation(e.Generation),
-		Step:         ids.Step(e.Step),
-		LossSum:      e.LossSum,
-		Tokens:       e.Tokens,
-		LearningRate: e.LearningRate,
-		GradNorm:     e.GradNorm,
-		Seconds:      e.Seconds,
-		Workers:      int(e.Workers),
-		Epoch:        e.Epoch,
-		BatchTokens:  e.BatchTokens,
-
-		AllReduceBytes: e.AllReduceBytes,
-		UploadBytes:    e.UploadBytes,
-	}
-
-	copy(r.BatchDigest[:], e.BatchDigest)
-	copy(r.StateDigest[:], e.StateDigest)
-	return r
 }

@@ -1,6 +1,11 @@
 package fsm
 
-import "github.com/dptune/dpt/coordinator/ids"
+import (
+	"encoding/json"
+
+	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/coordinator/internal/fsm/fsmpb"
+)
 
 // Offer is a blob that a majority of replicas must download before its step is committed.
 type Offer struct {
@@ -15,23 +20,73 @@ type Member struct {
 	Addr string // The all-reduce address, as host:port.
 }
 
-// Evaluation is a committed evaluation.
+// Evaluation is a committed evaluation. Its JSON encoding is a line of eval.jsonl.
 type Evaluation struct {
-	Step     ids.Step
-	Split    string
-	Loss     float64 // Mean token loss.
-	Metrics  []byte  // JSON object, in percent.
-	Score    float64 // The model selection metric; higher is better.
-	Examples int64
-	Seconds  float64 // Wall time, as the leader measured it.
-	Probe    []byte  // JSON object with the counts of the rank probe; method svd only.
-	Report   []byte  // A dataset.Report as JSON; only for the best evaluation.
-	Untuned  bool    // The model was evaluated without its adapter.
-	// Sample is set if this evaluation of the whole split has replaced one of a sample.
-	Sample *Selection
+	Step     ids.Step        `json:"step"`
+	Split    string          `json:"split"`
+	Examples int64           `json:"examples"`
+	Loss     float64         `json:"loss"`    // Mean token loss.
+	Score    float64         `json:"score"`   // The model selection metric; higher is better.
+	Metrics  json.RawMessage `json:"metrics"` // An object of percentages.
+	Seconds  float64         `json:"seconds"` // Wall time, as the leader measured it.
+	Untuned  bool            `json:"-"`       // The model was evaluated without its adapter.
+	// Probe holds the counts of method svd's rank probe; see prompt.Probe.
+	Probe json.RawMessage `json:"probe,omitempty"`
+	// Report is a dataset.Report. Only the best evaluation has one.
+	Report json.RawMessage `json:"report,omitempty"`
+	// Sample is set if this evaluation of the whole split has replaced one of a sample. It holds this
+	// step's values on that sample.
+	Sample *Selection `json:"sample,omitempty"`
 	// BaselineSampleMetrics is like Metrics, for the examples of the untuned baseline. It is set if
 	// the baseline covers a sample and this evaluation the whole split.
-	BaselineSampleMetrics []byte
+	BaselineSampleMetrics json.RawMessage `json:"baseline_sample_metrics,omitempty"`
+}
+
+// Proto converts the evaluation to the body of a log entry.
+func (e Evaluation) Proto() *fsmpb.EvaluationCommitted {
+	var sample *fsmpb.Selection
+	if s := e.Sample; s != nil {
+		sample = &fsmpb.Selection{Score: s.Score, Loss: s.Loss}
+	}
+
+	return &fsmpb.EvaluationCommitted{
+		Step:     int64(e.Step),
+		Split:    e.Split,
+		Loss:     e.Loss,
+		Metrics:  e.Metrics,
+		Score:    e.Score,
+		Examples: e.Examples,
+		Seconds:  e.Seconds,
+		Probe:    e.Probe,
+		Report:   e.Report,
+		Untuned:  e.Untuned,
+		Sample:   sample,
+
+		BaselineSampleMetrics: e.BaselineSampleMetrics,
+	}
+}
+
+func evaluationOf(e *fsmpb.EvaluationCommitted) Evaluation {
+	var sample *Selection
+	if s := e.Sample; s != nil {
+		sample = &Selection{s.Score, s.Loss}
+	}
+
+	return Evaluation{
+		Step:     ids.Step(e.Step),
+		Split:    e.Split,
+		Loss:     e.Loss,
+		Metrics:  e.Metrics,
+		Score:    e.Score,
+		Examples: e.Examples,
+		Seconds:  e.Seconds,
+		Probe:    e.Probe,
+		Report:   e.Report,
+		Untuned:  e.Untuned,
+		Sample:   sample,
+
+		BaselineSampleMetrics: e.BaselineSampleMetrics,
+	}
 }
 
 // Selection holds the values by which the best state is chosen.
@@ -104,28 +159,3 @@ func BestIndex(evaluations []Evaluation) int {
 	}
 	return index
 }
-
-// StepRecord holds the metrics of a committed step. See [fsmpb.StepCommitted] for the fields.
-type StepRecord struct {
-	Generation   ids.Generation
-	Step         ids.Step
-	BatchDigest  ids.Digest
-	StateDigest  ids.Digest
-	LossSum      float64
-	Tokens       int64
-	LearningRate float64
-	GradNorm     float64
-	Seconds      float64
-	Workers      int
-	Epoch        int64 // It counts from 1.
-	BatchTokens  int64 // Source and target tokens, excluding the prompt.
-
-	AllReduceBytes int64
-	UploadBytes    int64
-}
-
-// TokensPerSecond returns the step's throughput.
-func (r StepRecord) TokensPerSecond() float64 { return float64(r.BatchTokens) / max(r.Seconds, 1e-9) }
-
-// Loss returns the mean token loss of the global batch, before the update.
-func (r StepRecord) Loss() float64 { return r.LossSum / float64(r.Tokens) }

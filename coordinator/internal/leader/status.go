@@ -7,10 +7,11 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/internal/fsm"
 	"github.com/dptune/dpt/coordinator/internal/fsm/fsmpb"
 	"github.com/dptune/dpt/coordinator/internal/statuscache"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
-	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/outputs"
 )
 
 // emit publishes a cluster event. w is nil for events about a generation.
@@ -92,15 +93,11 @@ func (l *Leader) publishStatus(now time.Time) {
 }
 
 // recordComputed lets clients see a completed step before the next commit.
-func (g *generation) recordComputed(e *fsmpb.StepCommitted, p *job.StepPlan) {
+func (g *generation) recordComputed(e *fsmpb.StepCommitted) {
 	for len(g.computed) > 0 && g.computed[0].Step <= int64(g.committedStep()) {
 		g.computed = g.computed[1:]
 	}
-	g.computed = append(g.computed, &coordpb.JobStep{
-		Step: e.Step, Epoch: p.Epoch, Loss: e.LossSum / float64(e.Tokens), LearningRate: e.LearningRate,
-		GradNorm: e.GradNorm, TokensPerSecond: float64(p.Tokens) / max(e.Seconds, 1e-9), Seconds: e.Seconds,
-		Generation: e.Generation, Workers: e.Workers,
-	})
+	g.computed = append(g.computed, outputs.LineOf(fsm.RecordOf(e)).Proto())
 }
 
 // warnIfIdle logs, once per job, that a batch has too few micro-batches to occupy all workers.

@@ -277,7 +277,7 @@ func (jr *jobRun) completeStep(now time.Time, step *stepProgress) {
 
 	step.kind.record(agreed, e)
 	if !jr.commitPolicy.commitsEveryStep() {
-		g.recordComputed(e, step.plan)
+		g.recordComputed(e)
 	}
 	g.steps = slices.Delete(g.steps, 0, 1)
 	g.state = ids.Digest(e.StateDigest)

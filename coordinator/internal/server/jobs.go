@@ -280,55 +280,16 @@ func (srv *Server) jobs(evaluations bool, wanted func(id, name string) bool) (li
 
 	srv.node.View(func(m *fsm.Machine) {
 		for _, e := range m.Ended() {
-			if !wanted(e.ID, e.Name) {
-				continue
+			if wanted(e.ID, e.Name) {
+				list = append(list, outputs.Status(e))
 			}
-
-			j := &coordpb.Job{
-				Id:         e.ID,
-				Name:       e.Name,
-				Status:     string(e.Status),
-				Reason:     e.Reason,
-				Step:       int64(e.Step),
-				TotalSteps: int64(e.TotalSteps),
-				Spec:       e.Spec,
-				FitsHead:   fitsHead(e.Spec),
-				Toy:        isToy(e.Spec),
-				Seconds:    e.Seconds,
-				Majority:   e.Baselines.Majority,
-				Untuned:    e.Baselines.Untuned,
-				Notices:    e.Notices,
-			}
-			if j.Reason == "" {
-				j.Reason = e.StoppedEarly()
-			}
-			if len(e.Spec) > 0 {
-				j.StateDigest = e.StateDigest.String()
-			}
-
-			addEvaluations(j, e.Evaluations, evaluations)
-			list = append(list, j)
 		}
 
 		id := m.JobID()
 		name := m.Request().Name
 		if m.Status() == fsm.Running && wanted(id, name) {
-			j := &coordpb.Job{
-				Id:          id,
-				Name:        name,
-				Status:      string(m.Status()),
-				Step:        int64(m.Step()),
-				TotalSteps:  int64(m.TotalSteps()),
-				Spec:        m.Spec(),
-				FitsHead:    fitsHead(m.Spec()),
-				Toy:         isToy(m.Spec()),
-				StateDigest: m.StateDigest().String(),
-				Seconds:     m.Seconds(),
-				Majority:    m.Baselines().Majority,
-				Untuned:     m.Baselines().Untuned,
-				Notices:     m.Notices(),
-				Reason:      blocked(id),
-			}
+			j := outputs.Status(m.Summary())
+			j.Reason = blocked(id)
 
 			uncommitted := srv.opts.Status.Uncommitted(id, j.Step)
 			for _, step := range uncommitted {
@@ -345,13 +306,12 @@ func (srv *Server) jobs(evaluations bool, wanted func(id, name string) bool) (li
 			if j.SecondsSinceStep == 0 || evaluating {
 				j.SecondsLeft = secondsLeft(m, uncommitted)
 			}
-			addEvaluations(j, m.Evaluations(), evaluations)
 			list = append(list, j)
 		}
 
 		for _, q := range m.Queue() {
 			if wanted(q.ID, q.Name) {
-				j := &coordpb.Job{Id: q.ID, Name: q.Name, Status: string(fsm.Waiting), Reason: blocked(q.ID)}
+				j := outputs.Status(&fsm.Summary{Queued: q, Status: fsm.Waiting, Reason: blocked(q.ID)})
 				if c := q.Checkpoint(); c != nil {
 					j.Step = int64(c.Step())
 					j.TotalSteps = int64(c.TotalSteps())
@@ -362,19 +322,10 @@ func (srv *Server) jobs(evaluations bool, wanted func(id, name string) bool) (li
 		}
 	})
 
-	return list
-}
-
-// addEvaluations sets the job's best evaluation and, if all is set, the full list.
-func addEvaluations(j *coordpb.Job, list []fsm.Evaluation, all bool) {
-	best := fsm.BestIndex(list)
-	for i, e := range list {
-		p := outputs.LineOf(e).Proto()
-		if all {
-			j.Evaluations = append(j.Evaluations, p)
-		}
-		if i == best {
-			j.Best = p
+	if !evaluations {
+		for _, j := range list {
+			j.Evaluations = nil
 		}
 	}
+	return list
 }

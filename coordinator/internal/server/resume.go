@@ -54,7 +54,7 @@ func (srv *Server) Resume(ctx context.Context, m *coordpb.ResumeJob) (*coordpb.J
 }
 
 // resumeRequest returns an ended job's settings with the requested length and its model revision.
-func resumeRequest(e *fsm.Ended, m *coordpb.ResumeJob) ([]byte, error) {
+func resumeRequest(e *fsm.Summary, m *coordpb.ResumeJob) ([]byte, error) {
 	s, err := job.ParseRequest(e.Request)
 	if err != nil {
 		return nil, err

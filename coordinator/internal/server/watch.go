@@ -350,9 +350,3 @@ func fitsHead(spec []byte) bool {
 	var s job.Spec
 	return json.Unmarshal(spec, &s) == nil && s.FitExamples() > 0
 }
-
-// isToy reports whether a spec, which may be empty, names the embedded model.
-func isToy(spec []byte) bool {
-	var fields struct{ Model string }
-	return json.Unmarshal(spec, &fields) == nil && fields.Model == ""
-}

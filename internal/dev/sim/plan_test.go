@@ -491,6 +491,7 @@ func (p *Plan) settings() job.Settings {
 	s.LR = cmp.Or(p.DivergingLR, s.LR)
 	if p.Head {
 		s.Head = job.HeadLinear
+		s.HeadLR = 0.005
 	}
 
 	if p.Evaluate {

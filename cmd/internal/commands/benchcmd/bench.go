@@ -90,7 +90,7 @@ func (f *benchFlags) check(ctx context.Context, cmd *cli.Command, std cli.IO) (e
 		return cmd.Usagef("--method %s trains only a linear head; pass --classes", f.Adapter.Method)
 	}
 
-	if err := f.Adapter.Validate(); err != nil {
+	if _, err := f.resolveAdapter(adapter.Base{Dim: 1}); err != nil { // Fail before a large model loads.
 		return cmd.Usagef("--%s", err)
 	}
 

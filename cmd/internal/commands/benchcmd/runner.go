@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/resolver"
 	"github.com/dptune/dpt/internal/format"
 	"github.com/dptune/dpt/internal/gauss"
 	"github.com/dptune/dpt/internal/sysmem"
@@ -69,7 +71,10 @@ func Open(cfg Config) (b *Runner, err error) {
 	if cfg.Classes > 0 {
 		classes = &adapter.Classes{Counts: make([]int, cfg.Classes), FeatureScale: 1}
 	}
-	b.adapter, err = cfg.Adapter.Resolve(b.Base(), classes, 0)
+	options, err := cfg.resolveAdapter(b.Base())
+	if err == nil {
+		b.adapter, err = options.Build(b.Base(), classes, 0)
+	}
 	if err != nil {
 		return nil, errors.Join(err, b.Close())
 	}
@@ -218,4 +223,19 @@ func (b *Runner) step(pairs []model.Pair) error {
 	b.graphTime += time.Since(began)
 
 	return nil
+}
+
+// resolveAdapter completes the flags' choices with the default sizes for a model. Those do not depend
+// on its family.
+func (cfg Config) resolveAdapter(base adapter.Base) (adapter.Options, error) {
+	o := cfg.Adapter
+	resolved, err := resolver.Resolve(
+		resolver.Request{
+			Method: o.Method, PromptLength: o.PromptLength, PromptLayers: o.PromptLayers, LoRATargets: o.LoRATargets,
+		},
+		resolver.Inputs{Family: job.EncoderDecoder, Dim: base.Dim, LoRATargets: base.DefaultTargets})
+	if err != nil {
+		return o, err
+	}
+	return resolved.Options, nil
 }

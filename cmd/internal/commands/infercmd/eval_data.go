@@ -16,7 +16,6 @@ import (
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
-	"github.com/dptune/dpt/coordinator/resolver"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/fault"
 )
@@ -54,7 +53,7 @@ func (f *evalFlags) load(
 		dir = filepath.Dir(f.data)
 		file = filepath.Base(f.data)
 	default:
-		dir, err = models.FindData(ctx, resolver.DataURL(f.data), names, logger, stderr)
+		dir, err = models.FindData(ctx, job.DataURL(f.data), names, logger, stderr)
 		if err != nil {
 			return nil, err
 		}

@@ -35,7 +35,7 @@ func (f *evalFlags) selectTasks(ctx context.Context, cmd *cli.Command, stderr io
 		return nil, cmd.Usagef("--val-data is the validation split of the training data in --data; to evaluate " +
 			"only this file, pass it as --data")
 	case f.task != "":
-		list, err := resolver.ReadTasks(f.task)
+		list, err := job.ReadTasks(f.task)
 		if err != nil {
 			return nil, err
 		}

@@ -19,7 +19,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/flags/jobflags"
 	"github.com/dptune/dpt/cmd/internal/flags/models"
-	"github.com/dptune/dpt/coordinator/resolver"
+	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/hub"
@@ -401,7 +401,7 @@ func (r record) findTask(name string) (task dataset.Task, dir string, err error)
 		return task, "", nil
 	}
 
-	list, err := resolver.ReadTasks(name)
+	list, err := job.ReadTasks(name)
 	if err != nil {
 		return task, "", fmt.Errorf("--task: %w", err)
 	}

@@ -126,7 +126,7 @@ type scorer struct {
 	loss      float64             // sum over all target tokens so far
 	tokens    int                 // target tokens so far
 	truncated int                 // pairs with a truncated source or target
-	grad      *pipeline.Gradient  // nil unless a gradient was requested
+	grad      *gradient           // nil unless a gradient was requested
 	logits    []checkpoint.Tensor // one for each pair so far; nil without --logits
 }
 
@@ -138,7 +138,7 @@ type score struct {
 
 func (s *scorer) run(ctx context.Context) error {
 	if s.flags.grad != "" {
-		s.grad = s.PromptGradient()
+		s.grad = promptGradient(s.Pipeline)
 	}
 
 	if s.flags.weights != "" {
@@ -147,7 +147,7 @@ func (s *scorer) run(ctx context.Context) error {
 			return err
 		}
 		defer ckpt.Close()
-		s.grad, err = s.WeightGradient(ckpt)
+		s.grad, err = weightGradient(s.Pipeline, ckpt)
 		if err != nil {
 			return err
 		}

@@ -1,65 +1,45 @@
-package pipeline
+package infercmd
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 
-	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/checkpoint"
-	"github.com/dptune/dpt/model/objective"
+	"github.com/dptune/dpt/model/pipeline"
 )
 
-// Pair encodes raw texts for scoring, and reports whether either was truncated. If the adapter has
-// a head, the target must be a label. A maximum length of 0 disables truncation.
-func (p *Pipeline) Pair(source, target string, maxSource, maxTarget int) (_ model.Pair, truncated bool, _ error) {
-	enc := p.pre.Encoder
-	enc.MaxSource = maxSource
-	enc.MaxTarget = maxTarget
-	o := objective.New(p.schema.kind.Text(), enc, p.schema.Task, p.schema.Template)
-	in := o.Source(dataset.Example{Source: source})
-	out, err := o.ParseTarget(target)
-	err = cmp.Or(in.Err, err)
-	return model.Pair{Source: in.IDs, Target: out.IDs}, in.Truncated() || out.Truncated(), err
-}
-
-// Logits returns the vocabulary logits of each pair; see [model.Backbone.Logits].
-func (p *Pipeline) Logits(pairs []model.Pair) ([][]float32, error) {
-	return p.backbone.Logits(p.adapter.Weights(), pairs)
-}
-
-// Gradient accumulates the gradient of the mean token loss over any number of batches.
-type Gradient struct {
+// gradient accumulates the gradient of the mean token loss over any number of batches.
+type gradient struct {
 	lossGrad func([]model.Pair) (model.Result, []float32, error)
 	split    func(mean []float32) ([]checkpoint.Tensor, error)
 	sum      []float64
 	tokens   int
 }
 
-// PromptGradient returns an accumulator for the soft prompt. Its tensors are "prompt" [c, e] and,
+// promptGradient returns an accumulator for the soft prompt. Its tensors are "prompt" [c, e] and,
 // for each trained factor such as A, a tensor "dA" of the same shape. For per-layer prompts, these
 // names follow the sublayer's. Gradients of LoRA factors and of a head have their tensors' names.
-func (p *Pipeline) PromptGradient() *Gradient {
-	file := p.adapter
+func promptGradient(p *pipeline.Pipeline) *gradient {
+	file := p.Adapter()
 	size := 0
 	for _, t := range file.Tensors("prompt") {
 		size += len(t.Data)
 	}
 
-	return &Gradient{
+	return &gradient{
 		sum: make([]float64, size),
 		lossGrad: func(pairs []model.Pair) (model.Result, []float32, error) {
-			return p.backbone.LossGrad(file.Weights(), pairs)
+			return p.Backbone().LossGrad(file.Weights(), pairs)
 		},
 		split: file.Gradients,
 	}
 }
 
-// WeightGradient returns an accumulator for all weights of ckpt, which must have the architecture
+// weightGradient returns an accumulator for all weights of ckpt, which must have the architecture
 // of the pipeline's model. No adapter is used. Its tensors are named after the weights.
-func (p *Pipeline) WeightGradient(ckpt *checkpoint.Model) (*Gradient, error) {
-	cfg, err := model.FineTunable(p.backbone.Architecture())
+func weightGradient(p *pipeline.Pipeline, ckpt *checkpoint.Model) (*gradient, error) {
+	cfg, err := model.FineTunable(p.Backbone().Architecture())
 	if err != nil {
 		return nil, err
 	}
@@ -70,10 +50,10 @@ func (p *Pipeline) WeightGradient(ckpt *checkpoint.Model) (*Gradient, error) {
 	}
 
 	params := cfg.Layout(ckpt)
-	return &Gradient{
+	return &gradient{
 		sum: make([]float64, len(weights)),
 		lossGrad: func(pairs []model.Pair) (model.Result, []float32, error) {
-			return p.backbone.WeightsLossGrad(weights, pairs, nil)
+			return p.Backbone().WeightsLossGrad(weights, pairs, nil)
 		},
 		split: func(mean []float32) (tensors []checkpoint.Tensor, _ error) {
 			for _, param := range params {
@@ -85,7 +65,7 @@ func (p *Pipeline) WeightGradient(ckpt *checkpoint.Model) (*Gradient, error) {
 }
 
 // Add accumulates the gradient of a batch and returns its losses.
-func (g *Gradient) Add(pairs []model.Pair) (model.Result, error) {
+func (g *gradient) Add(pairs []model.Pair) (model.Result, error) {
 	result, grad, err := g.lossGrad(pairs)
 	for i, v := range grad {
 		g.sum[i] += float64(v)
@@ -95,7 +75,7 @@ func (g *Gradient) Add(pairs []model.Pair) (model.Result, error) {
 }
 
 // Tensors returns the gradient of the mean loss over all target tokens added so far.
-func (g *Gradient) Tensors() ([]checkpoint.Tensor, error) {
+func (g *gradient) Tensors() ([]checkpoint.Tensor, error) {
 	if g.tokens == 0 {
 		return nil, errors.New("no examples were added to the gradient")
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/status/rundir"
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/internal/format"
 	"github.com/dptune/dpt/internal/sleep"
 )
@@ -199,18 +200,18 @@ func sparesOf(c *coordpb.Cluster) map[string]string {
 
 // jobLine is the output format of dpt status --json.
 type jobLine struct {
-	Run         int             `json:"run,omitempty"`
-	Job         string          `json:"job"`
-	ID          string          `json:"id"`
-	Status      string          `json:"status"`
-	Reason      string          `json:"reason,omitempty"`
-	Step        int64           `json:"step"`
-	Committed   int64           `json:"committed_step"`
-	Steps       int64           `json:"steps"`
-	Seconds     float64         `json:"seconds"`
-	StateDigest string          `json:"state_digest,omitempty"`
-	Settings    json.RawMessage `json:"settings,omitempty"`
-	Evaluations []jobEvaluation `json:"evaluations,omitempty"`
+	Run         int                `json:"run,omitempty"`
+	Job         string             `json:"job"`
+	ID          string             `json:"id"`
+	Status      string             `json:"status"`
+	Reason      string             `json:"reason,omitempty"`
+	Step        int64              `json:"step"`
+	Committed   int64              `json:"committed_step"`
+	Steps       int64              `json:"steps"`
+	Seconds     float64            `json:"seconds"`
+	StateDigest string             `json:"state_digest,omitempty"`
+	Settings    json.RawMessage    `json:"settings,omitempty"`
+	Evaluations []outputs.EvalLine `json:"evaluations,omitempty"`
 	// The remaining fields describe a running job.
 	Loss         float64 `json:"loss,omitempty"`
 	TokensPerSec float64 `json:"tokens_per_s,omitempty"`
@@ -222,14 +223,6 @@ type jobLine struct {
 	Stale        string  `json:"stale,omitempty"`
 	// Spares maps worker IDs to the reason why they are spares.
 	Spares map[string]string `json:"spares,omitempty"`
-}
-
-type jobEvaluation struct {
-	Step    int64           `json:"step"`
-	Split   string          `json:"split"`
-	Loss    float64         `json:"loss"`
-	Score   float64         `json:"score"`
-	Metrics json.RawMessage `json:"metrics"`
 }
 
 func writeJobLines(w io.Writer, s *rundir.Status) error {
@@ -266,9 +259,7 @@ func writeJobLines(w io.Writer, s *rundir.Status) error {
 		}
 
 		for _, e := range j.Evaluations {
-			line.Evaluations = append(line.Evaluations, jobEvaluation{
-				Step: e.Step, Split: e.Split, Loss: e.Loss, Score: e.Score, Metrics: e.Metrics,
-			})
+			line.Evaluations = append(line.Evaluations, outputs.EvalLineOf(e))
 		}
 
 		if err := enc.Encode(line); err != nil {

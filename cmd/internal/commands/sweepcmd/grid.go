@@ -194,7 +194,7 @@ func checkRuns(g sweep.Grid) error {
 
 // applyTasks adds the tasks of --tasks to g and their configs to the shared choices.
 func (f *sweepFlags) applyTasks(g *sweep.Grid, shared *resolver.Request) error {
-	t, err := resolver.ReadTasks(strings.Join(f.tasks, ","))
+	t, err := job.ReadTasks(strings.Join(f.tasks, ","))
 	if err != nil {
 		return err
 	}

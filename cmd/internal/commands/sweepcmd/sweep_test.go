@@ -109,8 +109,8 @@ func TestSweepAppliesTheRecipeToEachRun(t *testing.T) {
 		{task, "dpt", job.EncoderDecoder, "", resolved{"all", "muon", 32, 0, 0.3}},
 		{task, "dpt", job.Decoder, "", resolved{"all", "muon", 32, 0, 0.1}},
 		{task, "pt", job.EncoderDecoder, "--micro-batch 4", resolved{"", "adamw", 32, 4, 0.3}},
-		{"rte", "dpt", job.EncoderDecoder, "--recipe paper", resolved{"", "adamw", 100, 0, 0.3}},
-		{"rte", "dpt", job.EncoderDecoder, "", resolved{"", "adamw", 20, 0, 0.3}},
+		{"rte", "dpt", job.EncoderDecoder, "--recipe paper", resolved{"input", "adamw", 100, 0, 0.3}},
+		{"rte", "dpt", job.EncoderDecoder, "", resolved{"input", "adamw", 20, 0, 0.3}},
 		{"rte", "ft", job.EncoderDecoder, "", resolved{"", "adamw", 20, 8, 1e-4}},
 		{"rte", "ft", job.EncoderDecoder, "--lr 0.3", resolved{"", "adamw", 20, 8, 0.3}},
 	} {

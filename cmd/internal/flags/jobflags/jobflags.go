@@ -3,6 +3,7 @@ package jobflags
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -52,9 +53,8 @@ func Bind(cmd *cli.Command) *Flags {
 		job.Mixtures...).DefaultText("proportional")
 	g.Int(&s.MixtureLimit, "mixture-limit", "cap each task's size at `K` examples when weighting a "+
 		"proportional mixture",
-		cli.AtLeast(1)).DefaultText("262144")
-	g.Int(&s.Shots, "shots", "train on `K` randomly sampled examples (the paper uses 8, 16 and 32); 0 uses all",
-		cli.AtLeast(0))
+		notZero).DefaultText("262144")
+	g.Int(&s.Shots, "shots", "train on `K` randomly sampled examples (the paper uses 8, 16 and 32); 0 uses all")
 	g.Uint64(optional(f, "seed", &s.Seed, defaults.Seed), "seed", "seed the initialization and the data order")
 
 	f.bindColumns()
@@ -63,18 +63,18 @@ func Bind(cmd *cli.Command) *Flags {
 	g.Choice(&s.Method, "method", methodHelp(), adapter.MethodNames()...).
 		DefaultText(fromRecipe)
 	g.Int(&s.PromptLength, "prompt-length", "use `N` virtual tokens (c in the paper)",
-		cli.Between(1, 1<<16)).Alias("num-virtual-tokens").DefaultText(fromRecipe)
+		notZero).Alias("num-virtual-tokens").DefaultText(fromRecipe)
 	g.Choice(&s.PromptLayers, "prompt-layers", "prepend DPT's prompt to the source (input), or give each attention "+
 		"sublayer of the decoder, or all of them, its own prompt of extra keys and values", adapter.PromptLayers...).
 		DefaultText(fromRecipe)
 	bottleneck, bottleneckDefault := bottleneckHelp()
-	g.Int(&s.Bottleneck, "bottleneck", bottleneck, cli.Between(1, 1<<20)).
+	g.Int(&s.Bottleneck, "bottleneck", bottleneck, notZero).
 		DefaultText(fromRecipe + ", or " + bottleneckDefault + ", per-layer dpt 4")
 	g.Choice(&s.InitFrom, "init-from", "initialize from a normal distribution (gaussian), from U(-0.5, 0.5) as in "+
 		"the paper's code (uniform), from embeddings of the 5,000 most frequent tokens (vocabulary), or from label "+
 		"embeddings followed by such tokens (labels)", adapter.InitFroms...).
 		DefaultText(fromRecipe + ", or " + initFromDefault())
-	g.Float(&s.InitStd, "init-std", "set the standard deviation of Gaussian initialization", cli.MoreThan(0.0)).
+	g.Float(&s.InitStd, "init-std", "set the standard deviation of Gaussian initialization", notZero).
 		DefaultText(fmt.Sprint(defaults.InitStd))
 	g.String(&s.InitText, "init-text", "initialize from the token embeddings of `TEXT`, repeated to the prompt length",
 		cli.NotEmpty).DefaultText("--init-from")
@@ -82,9 +82,9 @@ func Bind(cmd *cli.Command) *Flags {
 		"become the defaults").DefaultText("--init-from")
 
 	g = f.group("LoRA")
-	g.Int(&s.LoRARank, "lora-r", "set the rank of the updates", cli.AtLeast(1)).
+	g.Int(&s.LoRARank, "lora-r", "set the rank of the updates", notZero).
 		DefaultText(fromRecipe + ", or 8").Alias("lora-rank")
-	g.Float(&s.LoRAAlpha, "lora-alpha", "scale the updates by this value divided by the rank", cli.MoreThan(0.0)).
+	g.Float(&s.LoRAAlpha, "lora-alpha", "scale the updates by this value divided by the rank", notZero).
 		DefaultText("the rank")
 	g.String(&s.LoRATargets, "target-modules", "adapt all-linear or the comma-separated `MODULES`, named as in "+
 		"Transformers: q,v in T5, query,value in BERT, and q_proj,v_proj in Llama and Qwen", cli.NotEmpty).
@@ -93,7 +93,7 @@ func Bind(cmd *cli.Command) *Flags {
 	g = f.group("Head")
 	g.Choice(&s.Head, "head", "predict with a classifier on the encoder output (linear) or with the decoder (lm)",
 		job.Heads...).DefaultText(fromRecipe)
-	g.Float(&s.HeadLR, "head-lr", "set the peak learning rate of a linear head", cli.MoreThan(0.0)).
+	g.Float(&s.HeadLR, "head-lr", "set the peak learning rate of a linear head", notZero).
 		DefaultText("from the recipe, or 0.005")
 	g.Choice(&s.ClassWeights, "class-weights", "weight the loss of a linear head by inverse class frequency (balanced)",
 		adapter.ClassWeightings...).DefaultText("none")
@@ -108,6 +108,15 @@ func BindShared(cmd *cli.Command) *Flags {
 	f.bindColumns()
 	f.bindTraining()
 	return f
+}
+
+// notZero rejects a zero that a request would take for an omitted flag. Ranges are checked only by
+// job.Settings.Validate, which also covers the Go API and submitted jobs.
+func notZero[T int | float64](value T) error {
+	if value == 0 {
+		return errors.New("want a positive number")
+	}
+	return nil
 }
 
 func (f *Flags) group(title string) *cli.Group {
@@ -150,14 +159,13 @@ func (f *Flags) bindTraining() {
 	g.Choice(&s.Recipe, "recipe", "take the defaults from a budget that follows the data (standard) or from the "+
 		"authors' 100 epochs (paper); explicit flags take precedence", resolver.Recipes...).
 		DefaultText("standard, or demo for the embedded model or data")
-	g.Int(&s.Epochs, "epochs", "train for `N` epochs", cli.AtLeast(1)).Alias("num-train-epochs").
+	g.Int(&s.Epochs, "epochs", "train for `N` epochs", notZero).Alias("num-train-epochs").
 		DefaultText(fromRecipe)
-	g.Int64(&s.Steps, "steps", "train for `N` optimizer steps; 0 uses --epochs",
-		cli.AtLeast(int64(0))).Alias("max-steps").DefaultText("--epochs")
-	g.Int(&s.BatchSize, "batch-size", "set the global batch size; it is shared by all workers", cli.Between(1, 1<<16)).
+	g.Int64(&s.Steps, "steps", "train for `N` optimizer steps; 0 uses --epochs").Alias("max-steps").DefaultText("--epochs")
+	g.Int(&s.BatchSize, "batch-size", "set the global batch size; it is shared by all workers", notZero).
 		DefaultText(fromRecipe)
 	g.Int(&s.MicroBatch, "micro-batch", "assign work in units of `N` examples, at most --batch-size",
-		cli.AtLeast(1)).DefaultText(fromRecipe + ", or the fewest that do not slow down one worker")
+		notZero).DefaultText(fromRecipe + ", or the fewest that do not slow down one worker")
 	g.Bool(optional(f, "group-by-length", &s.GroupByLength, false), "group-by-length",
 		"batch examples of similar length together, so that workers finish a step at the same time").
 		DefaultText(fromRecipe)
@@ -166,19 +174,19 @@ func (f *Flags) bindTraining() {
 		DefaultText(fromRecipe)
 	g.Choice(&s.Optimizer, "optimizer", "update with AdamW (adamw), or orthogonalize the momentum of the low-rank "+
 		"factors of DPT and LoRA (muon)", optim.Optimizers...).DefaultText(fromRecipe)
-	g.Float(optional(f, "lr", &s.LR, 0), "lr", "set the peak learning rate", cli.AtLeast(0.0)).
+	g.Float(optional(f, "lr", &s.LR, 0), "lr", "set the peak learning rate").
 		Alias("learning-rate").DefaultText(fromRecipe)
 	g.Float(optional(f, "warmup", &s.Warmup, defaults.Warmup), "warmup", "warm up for this fraction of the steps, "+
-		"or this many steps if above 1; the rate then decays linearly to 0", cli.AtLeast(0.0)).Alias("warmup-ratio")
+		"or this many steps if above 1; the rate then decays linearly to 0").Alias("warmup-ratio")
 	g.Float(optional(f, "weight-decay", &s.WeightDecay, defaults.WeightDecay), "weight-decay",
-		"set the decoupled weight decay", cli.AtLeast(0.0))
+		"set the decoupled weight decay")
 	g.Float(optional(f, "max-grad-norm", &s.MaxGradNorm, defaults.MaxGradNorm), "max-grad-norm",
-		"clip the global gradient norm; 0 disables clipping", cli.AtLeast(0.0))
+		"clip the global gradient norm; 0 disables clipping")
 	g.Int(&s.MaxSourceLength, "max-source-length", "truncate sources to `N` tokens; </s> counts, but not the prompt; "+
 		"an encoder reads a source beyond its own maximum length in windows",
-		cli.AtLeast(1)).DefaultText(fromRecipe)
+		notZero).DefaultText(fromRecipe)
 	g.Int(&s.MaxTargetLength, "max-target-length", "truncate targets and generated outputs to `N` tokens",
-		cli.AtLeast(1)).DefaultText(fromRecipe)
+		notZero).DefaultText(fromRecipe)
 
 	for name, advice := range hints {
 		if !f.cmd.Has(name) {
@@ -188,12 +196,11 @@ func (f *Flags) bindTraining() {
 
 	g = f.group("Evaluation")
 	g.Int64(optional(f, "eval-every", &s.EvalEvery, 0), "eval-every",
-		"evaluate every `N` steps; 0 evaluates every epoch and -1 never",
-		cli.AtLeast(int64(-1))).Alias("eval-steps").DefaultText(fromRecipe)
+		"evaluate every `N` steps; 0 evaluates every epoch and -1 never").Alias("eval-steps").DefaultText(fromRecipe)
 	g.Choice(&s.EvalSplit, "eval-split", "evaluate and select the best adapter on `SPLIT`: val or train",
 		"val", "validation", "train").DefaultText("val, if present")
 	g.Int(optional(f, "max-eval-samples", &s.MaxEvalSamples, 0), "max-eval-samples",
-		"evaluate a fixed random sample of `N` examples per task; 0 means all", cli.AtLeast(0)).
+		"evaluate a fixed random sample of `N` examples per task; 0 means all").
 		DefaultText("all, or as many as fit in a quarter of the job's time")
 	flags.BindMetrics(g, &s.Metrics).DefaultText("the task's")
 	g.String(&s.MetricForBest, "metric-for-best", "select the best step by `METRIC`: a metric of the task, first "+
@@ -201,7 +208,7 @@ func (f *Flags) bindTraining() {
 	g.Bool(optional(f, "eval-first", &s.EvalFirst, false), "eval-first", "also evaluate before the first step").
 		DefaultText(fromRecipe)
 	g.Int(optional(f, "patience", &s.Patience, 0), "patience", "stop after `N` consecutive evaluations without "+
-		"improvement; 0 disables early stopping; does not change the learning rate schedule", cli.AtLeast(0)).
+		"improvement; 0 disables early stopping; does not change the learning rate schedule").
 		DefaultText("from the recipe, or 0")
 }
 

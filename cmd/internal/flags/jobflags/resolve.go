@@ -81,9 +81,9 @@ func (f *Flags) sharedRequest() (resolver.Request, error) {
 	}
 	request := f.request
 	request.Metrics = flags.MetricNames(request.Metrics)
-	request.Data = resolver.DataURL(request.Data)
+	request.Data = job.DataURL(request.Data)
 
-	if cli.ExistingFile(request.Data) == nil && !resolver.IsDataPath(request.Data) {
+	if cli.ExistingFile(request.Data) == nil && !job.IsDataPath(request.Data) {
 		return request, f.cmd.Usagef("--data %s has an unknown format; save a spreadsheet as CSV, or use the "+
 			"extension .csv, .tsv, .txt, .json, .jsonl or .parquet; %s", request.Data,
 			dataset.JoinAdvice("SOURCES", "TARGETS", "FILE.tsv"))
@@ -117,7 +117,7 @@ func (f *Flags) loader(log *slog.Logger, w io.Writer) resolver.Loader {
 	}
 }
 
-// Explain restates an error of package settings, which may be nil, in terms of the flags.
+// Explain restates an error of package resolver, which may be nil, in terms of the flags.
 func (f *Flags) Explain(err error) error {
 	if invalid, ok := errors.AsType[*resolver.DataError](err); ok {
 		return f.explain(invalid.Err, trainingFile(invalid.Path))

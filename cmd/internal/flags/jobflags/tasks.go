@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
-	"github.com/dptune/dpt/coordinator/resolver"
+	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
 )
 
@@ -30,7 +30,7 @@ func lacksDefaultTask(dir string) bool {
 
 // CheckTasks validates a value of --task.
 func CheckTasks(list string) error {
-	_, err := resolver.ReadTasks(list)
+	_, err := job.ReadTasks(list)
 	if err != nil && !strings.Contains(strings.ToLower(list), ".toml") {
 		return fmt.Errorf("want one of %s, %s, or FILE.toml, or a comma-separated list without duplicates",
 			strings.Join(dataset.Tasks(), ", "), dataset.Pairs)

@@ -15,7 +15,7 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/status/progress"
-	"github.com/dptune/dpt/coordinator/resolver"
+	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/hub"
@@ -80,7 +80,7 @@ func GetData(ctx context.Context, name, dir string, subsets []string, logger *sl
 
 // CheckData accepts an existing path or the name of a dataset on the hub.
 func CheckData(data string) error {
-	if hub.IsDataURL(resolver.DataURL(data)) {
+	if hub.IsDataURL(job.DataURL(data)) {
 		return nil
 	}
 	return cli.Existing(data)
@@ -114,7 +114,7 @@ func Pin(ctx context.Context, model string, logger *slog.Logger) (string, error)
 
 	commit, err := client.Resolve(ctx, r)
 	if _, refused := errors.AsType[*hub.RefusedError](err); refused {
-		return "", fault.Permanent(fmt.Errorf("%w; %s", err, resolver.RemoteDirectoryAdvice))
+		return "", fault.Permanent(fmt.Errorf("%w; %s", err, hub.RemoteDirectoryAdvice))
 	}
 	if ctx.Err() != nil {
 		return "", ctx.Err()

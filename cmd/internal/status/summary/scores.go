@@ -65,7 +65,7 @@ func writeScores(w io.Writer, res *outputs.Outcome) (err error) {
 	for _, e := range res.Evaluations {
 		fitted := res.Settings.StepKind(ids.Step(e.Step)) == coordpb.StepKind_STEP_KIND_FIT
 		switch {
-		case e.Step == res.AdapterStep:
+		case int64(e.Step) == res.AdapterStep:
 			name := fmt.Sprintf("best (step %d)", e.Step)
 			if res.Settings.OnlyFitsHead() && fitted {
 				name = "fitted head"
@@ -90,7 +90,7 @@ func writeScores(w io.Writer, res *outputs.Outcome) (err error) {
 			trained = append(trained, rowOf("initial (step 0)", e))
 		case fitted:
 			trained = append(trained, rowOf("fitted head", e))
-		case e.Step == res.Step:
+		case int64(e.Step) == res.Step:
 			trained = append(trained, rowOf(fmt.Sprintf("final (step %d)", e.Step), e))
 		}
 	}

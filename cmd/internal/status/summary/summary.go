@@ -89,7 +89,7 @@ func (r *Report) fields() fields {
 		if e.Step == 0 {
 			f.EvalBefore = e.Metrics
 		}
-		if e.Step == r.AdapterStep {
+		if int64(e.Step) == r.AdapterStep {
 			f.EvalAfter = e.Metrics
 		}
 		f.EvalSplit = e.Split

@@ -75,7 +75,7 @@ func TestSummary(t *testing.T) {
 	}
 
 	// A sampled baseline is compared with the same examples, and not with the whole split's 87.5.
-	best := slices.IndexFunc(res.Evaluations, func(e outputs.EvalLine) bool { return e.Step == res.AdapterStep })
+	best := slices.IndexFunc(res.Evaluations, func(e outputs.EvalLine) bool { return int64(e.Step) == res.AdapterStep })
 	res.Settings.EvalExamples = 8
 	res.UntunedEvaluation.Examples = 4
 	res.Evaluations[best].Examples = 8

@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"cmp"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -29,7 +30,14 @@ type Adapter struct {
 
 // Schema returns the schema of the named task, or of the first task if the name is empty.
 func (a *Adapter) Schema(task string) (*pipeline.Schema, error) {
-	return pipeline.FindSchema(a.schemas, task)
+	var names []string
+	for _, schema := range a.schemas {
+		if task == "" || schema.Task.Name() == task {
+			return schema, nil
+		}
+		names = append(names, cmp.Or(schema.Task.Name(), "none"))
+	}
+	return nil, fmt.Errorf("found task %q, want one of the adapter's: %s", task, strings.Join(names, ", "))
 }
 
 // Library holds adapters by name. It is safe for concurrent use.
@@ -86,7 +94,7 @@ func (l *Library) Set(name, from string, file adapter.File) error {
 		return err
 	}
 
-	schemas, err := pipeline.CheckAdapter(l.backbone, from, file, l.logger)
+	schemas, err := l.pre.CheckAdapter(l.backbone, from, file, l.logger)
 	if err != nil {
 		return err
 	}
@@ -102,8 +110,6 @@ func (l *Library) Set(name, from string, file adapter.File) error {
 	if err != nil {
 		return err
 	}
-
-	l.pre.WarnOfGuessedLengths(from, file.Metadata, l.logger)
 
 	l.mu.Lock()
 	defer l.mu.Unlock()

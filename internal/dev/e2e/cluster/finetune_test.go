@@ -15,6 +15,7 @@ import (
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/modeltest"
 	"github.com/dptune/dpt/model/t5"
 )
 
@@ -23,8 +24,7 @@ import (
 func TestFineTuning(t *testing.T) {
 	testutil.Extended(t)
 	s := settings()
-	s.Method = adapter.MethodFull
-	s.Bottleneck = 0
+	modeltest.SetMethod(&s.Options, adapter.MethodFull)
 	s.LR = 2e-3
 	s.EvalEvery = 0
 	s.Epochs = 2

@@ -11,6 +11,7 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/modeltest"
 	"github.com/dptune/dpt/worker"
 )
 
@@ -27,14 +28,14 @@ func (b encodingCounter) Classify(w adapter.Weights, pairs []model.Pair) ([]mode
 
 func TestFitEncodesOnceAndSurvivesALostWorker(t *testing.T) {
 	s := settings()
-	s.Method = adapter.MethodHead
-	s.Bottleneck = 0
+	modeltest.SetMethod(&s.Options, adapter.MethodHead)
 	s.EvalEvery = 0
 	s.Data = ""
 	s.Shots = 40
 	s.BatchSize = 40
 	s.Epochs = 1
 	s.Head = job.HeadLinear
+	s.HeadLR = 0.005
 	var encoded atomic.Int64
 	alone := startCoordinator(t, s, 1, t.TempDir(), "")
 	alone.startWorkers(1, withBackbone(func(b worker.Backbone) worker.Backbone { return encodingCounter{b, &encoded} }))

@@ -17,6 +17,7 @@ import (
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/modeltest"
 	"github.com/dptune/dpt/model/optim"
 	"github.com/dptune/dpt/model/prompt"
 )
@@ -31,10 +32,9 @@ func TestMethodsTrain(t *testing.T) {
 	for _, method := range prompt.Names() {
 		t.Run(method, func(t *testing.T) {
 			s := settings()
-			s.Method = method
+			modeltest.SetMethod(&s.Options, method)
 			s.EvalEvery = 0
 			s.Data = smallTasks
-			s.Bottleneck = 0
 			if method == "respt" {
 				s.Bottleneck = 6
 			}
@@ -132,7 +132,10 @@ func TestRoundedGradients(t *testing.T) {
 		adapter   adapter.Options
 		optimizer string
 	}{
-		"LoRA": {adapter.Options{Method: adapter.MethodLoRA, LoRARank: 48}, optim.AdamW},
+		"LoRA": {
+			adapter.Options{Method: adapter.MethodLoRA, LoRARank: 48, LoRAAlpha: 48, LoRATargets: "q,v"},
+			optim.AdamW,
+		},
 		"per-layer DPT": {
 			adapter.Options{Method: prompt.DPT, PromptLayers: adapter.LayersAll, PromptLength: 320, Bottleneck: 32},
 			optim.Muon,

@@ -24,6 +24,7 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/modeltest"
 	"github.com/dptune/dpt/worker"
 )
 
@@ -82,8 +83,7 @@ func TestDecoderSurvivesTheLossOfAWorkerAndTheLeader(t *testing.T) {
 		"input prompt":      func(*job.Settings) {},
 		"per-layer prompts": func(s *job.Settings) { s.PromptLayers = adapter.LayersAll },
 		"LoRA": func(s *job.Settings) {
-			s.Method = adapter.MethodLoRA
-			s.Bottleneck = 0
+			modeltest.SetMethod(&s.Options, adapter.MethodLoRA)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -135,7 +135,7 @@ func TestWatchMatchesOutputFiles(t *testing.T) {
 
 	for i, l := range evaluations {
 		e := all.Evaluations[i]
-		assert.Equal(t, l.Step, e.Step)
+		assert.Equal(t, int64(l.Step), e.Step)
 		assert.Equal(t, l.Loss, e.Loss)
 		assert.Equal(t, l.Score, e.Score)
 		assert.Equal(t, string(l.Metrics), string(e.Metrics))

@@ -61,7 +61,9 @@ func TestTrainSubmitAndPredict(t *testing.T) {
 	require.NoError(t, err)
 	assert.Equal(t, j.StateDigest, result.StateDigest)
 	require.NotEmpty(t, result.Evaluations)
-	assert.Equal(t, "accuracy", result.Evaluations[0].Metrics[0].Name)
+	metrics, err := result.Evaluations[0].MetricValues()
+	require.NoError(t, err)
+	assert.Contains(t, metrics, "accuracy")
 
 	p, err := pipeline.Open(ctx, pipeline.Config{Adapter: filepath.Join(dir, "download")})
 	require.NoError(t, err)

@@ -128,12 +128,12 @@ func expectInTensorBoard(t *testing.T, out string, steps []outputs.StepLine, eva
 	}
 
 	for _, l := range evals {
-		want[point{"eval/loss", l.Step}] = float32(l.Loss)
-		want[point{"eval/score", l.Step}] = float32(l.Score)
+		want[point{"eval/loss", int64(l.Step)}] = float32(l.Loss)
+		want[point{"eval/score", int64(l.Step)}] = float32(l.Score)
 		var metrics map[string]float32
 		require.NoError(t, json.Unmarshal(l.Metrics, &metrics))
 		for name, v := range metrics {
-			want[point{"eval/" + name, l.Step}] = v
+			want[point{"eval/" + name, int64(l.Step)}] = v
 		}
 	}
 

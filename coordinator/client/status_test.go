@@ -1,0 +1,81 @@
+package client_test
+
+import (
+	"path/filepath"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/testing/protocmp"
+
+	"github.com/dptune/dpt/coordinator/client"
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/coordinator/resolver"
+	"github.com/dptune/dpt/internal/testutil"
+)
+
+// The jobs of this test together fill every field of a status, so it fails if a new field is lost on
+// its way through the log, the wire or the files.
+func TestCoordinatorAndDirectoryReportTheSame(t *testing.T) {
+	testutil.Watchdog(t)
+	dir := t.TempDir()
+	ctx, addr, secret, stop := startQueue(dir)
+	defer stop()
+	c, err := client.New(client.Config{Addrs: []string{addr}, Secret: secret, RetryTimeout: client.RetryForever})
+	require.NoError(t, err)
+
+	filled := new(coordpb.Job)
+	for name, request := range map[string]resolver.Request{
+		"probe":   {Method: "svd", Steps: 2, PromptLength: 2},
+		"head":    {Method: "head", Steps: 1, Shots: 8},
+		"stopped": {Steps: 9, PromptLength: 2, LR: new(0.0), Patience: new(1), EvalEvery: new(int64(1))},
+	} {
+		request.BatchSize = 2
+		request.MaxSourceLength = 16
+		request.MaxEvalSamples = new(4)
+		settings, err := resolver.Load(ctx, request, nil)
+		require.NoError(t, err, name)
+		_, err = c.Submit(ctx, name, settings)
+		require.NoError(t, err, name)
+
+		var steps []*coordpb.JobStep
+		onUpdate := func(u *coordpb.JobUpdate) { steps = append(steps, u.Steps...) }
+		_, err = c.Watch(ctx, &coordpb.WatchJob{Job: name, IntervalMs: 1}, onUpdate)
+		require.NoError(t, err, name)
+		require.NotEmpty(t, steps, name)
+		list, err := c.List(ctx, true, name)
+		require.NoError(t, err, name)
+		live := list.Jobs[0]
+		live.Last = steps[len(steps)-1] // A list has it only while the job runs.
+
+		stored, err := outputs.ReadJob(filepath.Join(dir, name))
+		require.NoError(t, err, name)
+		stored.Name = name // It is the name of the directory.
+		assert.Empty(t, cmp.Diff(live, stored, protocmp.Transform()), name)
+		proto.Merge(filled, stored)
+	}
+
+	onlyFromLeader := []protoreflect.Name{"computed", "seconds_left", "seconds_since_step", "outcome"}
+	assert.ElementsMatch(t, onlyFromLeader, unsetFields(filled))
+	assert.Empty(t, unsetFields(filled.Last))
+
+	evaluation := new(coordpb.JobEvaluation)
+	for _, e := range filled.Evaluations {
+		proto.Merge(evaluation, outputs.EvalProto(outputs.EvalLineOf(e)))
+	}
+	assert.Empty(t, unsetFields(evaluation))
+}
+
+func unsetFields(m proto.Message) (names []protoreflect.Name) {
+	fields := m.ProtoReflect().Descriptor().Fields()
+	for i := range fields.Len() {
+		if !m.ProtoReflect().Has(fields.Get(i)) {
+			names = append(names, fields.Get(i).Name())
+		}
+	}
+	return names
+}
