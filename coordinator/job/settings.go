@@ -121,9 +121,10 @@ const maxLength = 1 << 16
 func PaperSettings() Settings {
 	optimizer := optim.NewAdamW(0.3, 1e-5)
 	optimizer.MaxGradNorm = 1
+	options := adapter.Options{Method: prompt.DPT, PromptLength: 100, Bottleneck: 10, InitStd: 1, FitHead: true}
 	return Settings{
 		Format:          CurrentFormat,
-		Options:         adapter.Options{Method: prompt.DPT, PromptLength: 100, Bottleneck: 10, InitStd: 1, FitHead: true},
+		Options:         options,
 		OptimizerConfig: optimizer,
 		Task:            "rte",
 		Template:        "dpt",

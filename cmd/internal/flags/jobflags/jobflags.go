@@ -161,7 +161,8 @@ func (f *Flags) bindTraining() {
 		DefaultText("standard, or demo for the embedded model or data")
 	g.Int(&s.Epochs, "epochs", "train for `N` epochs", notZero).Alias("num-train-epochs").
 		DefaultText(fromRecipe)
-	g.Int64(&s.Steps, "steps", "train for `N` optimizer steps; 0 uses --epochs").Alias("max-steps").DefaultText("--epochs")
+	g.Int64(&s.Steps, "steps", "train for `N` optimizer steps; 0 uses --epochs").
+		Alias("max-steps").DefaultText("--epochs")
 	g.Int(&s.BatchSize, "batch-size", "set the global batch size; it is shared by all workers", notZero).
 		DefaultText(fromRecipe)
 	g.Int(&s.MicroBatch, "micro-batch", "assign work in units of `N` examples, at most --batch-size",
