@@ -73,7 +73,7 @@ func (b *Backbone) StagedLossGrads(w adapter.Weights, microBatches [][]Pair, aft
 	grads := make([][]float32, len(microBatches))
 	var err error
 	if afterDecoder == nil {
-		err = b.withinMemory(func() error { return b.net.LossGrads(w, microBatches, losses, grads) })
+		err = b.withinMemory(training, func() error { return b.net.LossGrads(w, microBatches, losses, grads) })
 	} else {
 		err = b.runStaged(func(stage func()) error {
 			return b.net.StagedLossGrads(w, microBatches, losses, grads, stage)
@@ -115,7 +115,7 @@ func (b *Backbone) runStaged(
 		})
 	}
 
-	err := b.withinMemory(func() error {
+	err := b.withinMemory(training, func() error {
 		defer staged.Wait()
 		return call(stage)
 	})
@@ -169,7 +169,7 @@ func (b *Backbone) Evaluate(w adapter.Weights, pairs []Pair, maxNew int) (out []
 	}
 
 	res = newResult(w, pairs)
-	err = b.withinMemory(func() (err error) {
+	err = b.withinMemory(inference, func() (err error) {
 		out, err = b.net.Evaluate(w, pairs, maxNew, res.Losses)
 		return err
 	})
@@ -187,7 +187,7 @@ func (b *Backbone) Logits(w adapter.Weights, pairs []Pair) (logits [][]float32, 
 	if err := checkFinite(w.Prompt); err != nil {
 		return nil, err
 	}
-	err = b.withinMemory(func() (err error) {
+	err = b.withinMemory(inference, func() (err error) {
 		logits, err = b.net.Logits(w, pairs)
 		return err
 	})

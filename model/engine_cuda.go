@@ -3,9 +3,6 @@
 package model
 
 import (
-	"cmp"
-	"log/slog"
-
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/engine/cuda"
 	"github.com/dptune/dpt/model/internal/selftest"
@@ -21,7 +18,7 @@ func openCUDA(o Options, dtype string) (engine.Engine, error) {
 		GPU:           cuda.AnyGPU,
 		BF16:          dtype == bf16,
 		FallBackToF32: o.autoDType(),
-		Logger:        cmp.Or(o.Logger, slog.Default()),
+		Logger:        o.logger(),
 	}
 	if o.Device.kind == deviceGPU {
 		opt.GPU = o.Device.gpu

@@ -1,13 +1,13 @@
 package model
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
 	"strings"
 
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/engine/portable"
 )
@@ -65,18 +65,27 @@ func (e *EngineError) Unwrap() error { return e.Err }
 // ErrOutOfMemory reports that even a single example does not fit in GPU memory.
 var ErrOutOfMemory = engine.ErrOutOfMemory
 
+// ErrNoFallback reports that a GPU does not start, and that Options.NoFallback rules out the CPU.
+var ErrNoFallback = errors.New("this machine's GPU does not start")
+
 // IsDeviceError reports whether a call failed because of the GPU, and not because of its inputs.
 func IsDeviceError(err error) bool {
-	return errors.As(err, new(*engine.DeviceError)) || errors.Is(err, ErrOutOfMemory)
+	return errors.As(err, new(*engine.DeviceError)) || errors.As(err, new(*EngineError)) ||
+		errors.Is(err, ErrOutOfMemory) || errors.Is(err, fault.ErrGPULost)
 }
 
 // Check verifies that this build and machine support the options, without loading a model. If the
-// options require a GPU, it briefly opens that GPU.
+// options require a GPU to work, it briefly opens that GPU.
 func (o Options) Check() error {
 	found, err := o.candidates()
-	if err != nil || slices.ContainsFunc(found, func(b builtin) bool { return !b.gpu }) {
+	if err != nil {
 		return err
 	}
+	mayFallBack := len(found) > 1 && !o.NoFallback
+	if !found[0].gpu || mayFallBack {
+		return nil
+	}
+
 	o.Logger = slog.New(slog.DiscardHandler) // Loading a model repeats any warnings.
 	e, err := OpenEngine(o)
 	if err != nil {
@@ -174,27 +183,38 @@ func newEngine(o Options) (_ engine.Engine, why string, _ error) {
 	}
 
 	reason := "fastest available" + withoutCPU
-	var failed error
-	for _, b := range found {
-		e, err := b.open(o, o.dtypeOn(b.name))
-		if err != nil {
-			failed = &EngineError{b.name, err}
-			reason = fmt.Sprintf("fallback after %v", failed)
-			if errors.Is(err, engine.ErrNoDriver) { // This is normal, so omit the advice.
-				reason = engine.ErrNoDriver.Error()
-			}
-			continue
+	b := found[0]
+	e, err := b.open(o, o.dtypeOn(b.name))
+	for _, next := range found[1:] {
+		if err == nil {
+			break
 		}
 
-		if o.Engine == "" || o.Engine == auto {
-			why = " (" + auto + ": " + reason + ")"
-			if !b.gpu && cpuEngines() == nil {
-				cmp.Or(o.Logger, slog.Default()).Warn("this build has no native CPU engine, and is about seven times " +
-					"slower; rebuild with a C compiler and CGO_ENABLED=1")
-			}
+		failed := &EngineError{b.name, err}
+		reason = fmt.Sprintf("fallback after %v", failed)
+		switch {
+		case errors.Is(err, engine.ErrNoDriver): // This is normal, so omit the advice.
+			reason = engine.ErrNoDriver.Error()
+		case !b.gpu || errors.Is(err, engine.ErrNoGPU):
+		case o.NoFallback:
+			return nil, "", &EngineError{b.name, fmt.Errorf("%w: %w", ErrNoFallback, err)}
+		default:
+			o.logger().Warn("the GPU does not start; using the CPU", "reason", err)
 		}
-		return e, why, nil
+
+		b = next
+		e, err = b.open(o, o.dtypeOn(b.name))
+	}
+	if err != nil {
+		return nil, "", &EngineError{b.name, err}
 	}
 
-	return nil, "", failed
+	if o.Engine == "" || o.Engine == auto {
+		why = " (" + auto + ": " + reason + ")"
+		if !b.gpu && cpuEngines() == nil {
+			o.logger().Warn("this build has no native CPU engine, and is about seven times slower; " +
+				"rebuild with a C compiler and CGO_ENABLED=1")
+		}
+	}
+	return e, why, nil
 }

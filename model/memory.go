@@ -3,8 +3,6 @@ package model
 import (
 	"errors"
 	"fmt"
-
-	"github.com/dptune/dpt/model/engine"
 )
 
 // boundMemory waits for the weights to reach the device. Unless Options.MaxMemory is set, it then
@@ -22,23 +20,70 @@ func (b *Backbone) boundMemory() error {
 		return err
 	}
 
-	b.net.SetMaxElems(int(max(float64(free)*freeShare/4, 1)))
+	b.net.SetMaxElems(max(usableElems(free), 1))
 	return nil
 }
 
+// usableElems returns how many activation elements may occupy a device's free bytes.
+func usableElems(free int64) int { return int(float64(free) * freeShare / 4) }
+
+// workload is a kind of call. Each kind fills other workspaces: training saves activations, and
+// inference has a KV cache.
+type workload int
+
+const (
+	training workload = iota
+	inference
+)
+
 // withinMemory calls f, and retries with smaller passes while the device runs out of memory. The
 // pass size does not affect results.
-func (b *Backbone) withinMemory(f func() error) error {
-	for {
-		err := f()
-		if !errors.Is(err, engine.ErrOutOfMemory) {
-			return err
-		}
-		if halved := b.net.HalveMaxElems(); !halved {
-			return err
-		}
+func (b *Backbone) withinMemory(kind workload, f func() error) error {
+	if b.device == nil {
+		return f()
+	}
+
+	// Each workspace keeps its peak, so the two workloads together would take twice the limit.
+	if kind != b.workload {
+		b.net.ReleaseMemory()
+		b.workload = kind
+	}
+	b.enlargePasses()
+
+	err := f()
+	shortage := err
+	limit := b.net.MaxElems()
+	for errors.Is(err, ErrOutOfMemory) && b.net.HalveMaxElems() {
+		b.net.ReleaseMemory()
+		err = f()
+	}
+	if b.net.MaxElems() < limit {
+		b.opt.logger().Warn("using smaller passes until the GPU has more free memory; results are unaffected",
+			"limit_mib", mebibytes(b.net.MaxElems()), "reason", shortage)
+	}
+	return err
+}
+
+// enlargePasses raises a reduced limit if the free memory allows at least twice as much. Anything
+// less may only be what the reduction itself has freed, and the next call would fail again.
+func (b *Backbone) enlargePasses() {
+	limit := b.net.MaxElems()
+	if limit == b.maxElems {
+		return
+	}
+	free, _, err := b.device.Memory()
+	if err != nil {
+		return // The call reports the device's failure.
+	}
+
+	if usableElems(free) >= min(limit, b.maxElems-limit) {
+		b.net.SetMaxElems(min(limit+usableElems(free), b.maxElems))
+		b.opt.logger().Info("the GPU has free memory again; using larger passes",
+			"limit_mib", mebibytes(b.net.MaxElems()))
 	}
 }
+
+func mebibytes(elems int) int { return 4 * elems >> 20 }
 
 // DeviceMemory returns the GPU memory used by all processes, in bytes, or 0 on a CPU.
 func (b *Backbone) DeviceMemory() int64 {

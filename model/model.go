@@ -5,6 +5,7 @@
 package model
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -37,6 +38,10 @@ type Options struct {
 	Engine  string // one of Engines; "" or "auto" selects the fastest available
 	Threads int    // CPU threads; 0 means one per CPU. Results do not depend on it.
 
+	// NoFallback makes it an error if Device is Auto, and the machine has a supported GPU that does not
+	// start. Otherwise the CPU is used, with a warning.
+	NoFallback bool
+
 	// DType is the type of matmul operands, one of DTypes. "" or "auto" selects bf16 on a GPU with
 	// compute capability 8.0 or later, and f32 elsewhere.
 	DType string
@@ -65,6 +70,8 @@ type Options struct {
 
 	architecture nn.Architecture // set by newBackbone for the GPU self-test
 }
+
+func (o Options) logger() *slog.Logger { return cmp.Or(o.Logger, slog.Default()) }
 
 // ErrInterrupted is returned, possibly wrapped, when Options.Interrupted aborts a call.
 var ErrInterrupted = nn.ErrInterrupted
@@ -119,6 +126,9 @@ type Backbone struct {
 	arch     nn.Architecture
 	info     nn.Info
 	net      *nn.Model
+
+	maxElems int      // maxElems is the limit of a pass while the device has enough memory.
+	workload workload // workload is that of the latest call.
 
 	opt    Options
 	layout []nn.Parameter // nil unless the architecture is an nn.FineTunable
@@ -220,6 +230,7 @@ func newBackbone(name string, arch nn.Architecture, w nn.Weights, opt Options) (
 	}
 
 	device, _ := eng.(engine.Accelerator)
+	options.Device = device
 	if opt.Wrap != nil {
 		eng = opt.Wrap(eng)
 	}
@@ -247,6 +258,7 @@ func newBackbone(name string, arch nn.Architecture, w nn.Weights, opt Options) (
 	if d, ok := device.(interface{ FreezeNumerics() }); ok {
 		d.FreezeNumerics()
 	}
+	b.maxElems = b.net.MaxElems()
 	b.numerics = eng.Numerics()
 	return b, nil
 }
@@ -315,7 +327,7 @@ func DefaultSearch() Search { return nn.DefaultSearch() }
 // must ensure that the prompts are finite.
 func (b *Backbone) Infer(queries []Query) ([]Reply, error) {
 	var replies []Reply
-	err := b.withinMemory(func() (err error) {
+	err := b.withinMemory(inference, func() (err error) {
 		replies, err = b.net.Infer(queries)
 		return err
 	})
@@ -332,7 +344,7 @@ func (b *Backbone) Infer(queries []Query) ([]Reply, error) {
 }
 
 // NewSession returns a session for continuous batching within Options.MaxMemory.
-func (b *Backbone) NewSession() *nn.Session { return nn.NewSession(b.net) }
+func (b *Backbone) NewSession() (*nn.Session, error) { return nn.NewSession(b.net) }
 
 // finish checks the losses and adds them up.
 func (r *Result) finish() error {

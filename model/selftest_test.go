@@ -57,3 +57,32 @@ func TestSelfTestOfEncoder(t *testing.T) {
 	require.Error(t, err)
 	assert.Truef(t, strings.HasPrefix(err.Error(), "GELUBackward differs"), "got %v", err)
 }
+
+// failingDownloads fails every download, and counts the matmuls after the first.
+type failingDownloads struct {
+	engine.Trainer
+	failed       bool
+	laterMatmuls int
+}
+
+func (e *failingDownloads) Download([]float64, engine.Tensor) error {
+	e.failed = true
+	return ErrOutOfMemory
+}
+
+func (e *failingDownloads) LinearForward(y, x engine.Tensor, w engine.Linear) {
+	if e.failed {
+		e.laterMatmuls++
+	}
+}
+
+// The self-test downloads after every op, and must not continue on tensors without memory.
+func TestSelfTestEndsAtADeviceError(t *testing.T) {
+	e := &failingDownloads{Trainer: portable.New[float32](1)}
+	defer e.Close()
+	arch, err := ReadArchitecture(goldenDir)
+	require.NoError(t, err)
+
+	assert.ErrorIs(t, selftest.Run(e, arch, selftest.Float32), ErrOutOfMemory)
+	assert.Zero(t, e.laterMatmuls)
+}

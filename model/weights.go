@@ -48,7 +48,7 @@ func (b *Backbone) WeightsLossGrad(weights []float32, pairs []Pair, into []float
 		grad = make([]float32, len(weights))
 	}
 	if err := f.trainer.LossGrad(pairs, res.Losses, grad); err != nil {
-		return Result{}, nil, err
+		return Result{}, nil, b.discardIfFailed(err)
 	}
 	if err := res.finish(); err != nil {
 		return Result{}, nil, err
@@ -73,7 +73,7 @@ func (b *Backbone) WeightsEvaluate(weights []float32, pairs []Pair, maxNew int) 
 		err = res.finish()
 	}
 	if err != nil {
-		return nil, Result{}, err
+		return nil, Result{}, b.discardIfFailed(err)
 	}
 
 	return out, res, nil
@@ -97,7 +97,10 @@ func (b *Backbone) train(weights []float32) (*fullTraining, error) {
 		return f, f.trainer.Set(weights)
 	}
 
-	eng, _, err := newEngine(b.opt)
+	// A fallback to another engine would leave the numerics class.
+	opt := b.opt
+	opt.Engine, _ = splitNumerics(b.numerics)
+	eng, _, err := newEngine(opt)
 	if err != nil {
 		return nil, err
 	}
@@ -110,6 +113,16 @@ func (b *Backbone) train(weights []float32) (*fullTraining, error) {
 	trainer.Model().SetInterrupted(b.opt.Interrupted)
 	b.full = &fullTraining{eng: eng, trainer: trainer, weights: slices.Clone(weights)}
 	return b.full, nil
+}
+
+// discardIfFailed discards the trainable model after a device error, because its weights or
+// accumulators may then never have reached the device. It returns err.
+func (b *Backbone) discardIfFailed(err error) error {
+	if IsDeviceError(err) {
+		_ = b.full.close() // It can only repeat err.
+		b.full = nil
+	}
+	return err
 }
 
 // memoryOf returns the memory of x, which compares several times faster than its elements.

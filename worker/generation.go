@@ -10,6 +10,7 @@ import (
 	"github.com/dptune/dpt/allreduce"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/model"
 )
 
@@ -343,7 +344,7 @@ func (g *generation) reportFailure(err error) {
 		f.Error = data.Error() + "; " + data.remedy(f.Step)
 	case errors.As(err, new(suspectError)):
 		// The leader quarantines this worker and repeats the step.
-	case errors.Is(err, model.ErrOutOfMemory):
+	case errors.Is(err, model.ErrOutOfMemory) && !errors.Is(err, fault.ErrGPULost):
 		// The worker remains useful for smaller micro-batches and other jobs.
 	case errors.Is(err, errTransfer):
 		// Training does not wait for a spare, so a later commit may have replaced its blob.

@@ -56,3 +56,7 @@ func IsDisk(err error) bool {
 
 // IsFull reports whether err means that a disk or a quota is full.
 func IsFull(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) }
+
+// ErrGPULost matches an error that has destroyed the process's CUDA context. CUDA offers no way to
+// recover, so the process must exit: only a new one can use the GPU again.
+var ErrGPULost = errors.New("the GPU's context is lost")

@@ -9,6 +9,9 @@ var ErrOutOfMemory = errors.New("out of GPU memory")
 // ErrNoDriver indicates that the machine has no GPU driver.
 var ErrNoDriver = errors.New("no NVIDIA driver")
 
+// ErrNoGPU indicates that the driver sees no GPU, or only one that is too old.
+var ErrNoGPU = errors.New("no supported GPU")
+
 // DeviceError reports that an accelerator failed to run an op. The inputs are not at fault.
 type DeviceError struct{ Err error }
 
@@ -24,12 +27,9 @@ type Accelerator interface {
 	Synchronize() error
 	// Memory returns the free and total device memory in bytes.
 	Memory() (free, total int64, err error)
-}
-
-// Synchronize calls the method of [Accelerator] if e has it. Other engines have no pending ops.
-func Synchronize(e Engine) error {
-	if device, ok := e.(Accelerator); ok {
-		return device.Synchronize()
-	}
-	return nil
+	// Failed reports, without waiting, whether ops are being dropped because one has failed.
+	Failed() bool
+	// Trim returns the memory of all empty workspaces to the device. Otherwise each keeps its peak,
+	// so that a repeated step does not allocate.
+	Trim()
 }

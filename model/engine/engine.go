@@ -30,6 +30,9 @@
 // synchronization, by Download or Argmax. Methods that can fail because of user input, such as
 // weights that do not fit in memory, return an error.
 //
+// The ops between a device error and its report do not run, and tensors allocated meanwhile may have
+// no memory. The caller must discard all of their results.
+//
 // An Engine and the values it creates are not safe for concurrent use.
 package engine
 

@@ -170,7 +170,8 @@ func TestRepliesDoNotDependOnTheSchedule(t *testing.T) {
 	}
 
 	m := load(t, portable.New[float32](1), 1<<22)
-	session := nn.NewSession(m)
+	session, err := nn.NewSession(m)
+	require.NoError(t, err)
 	var all []*nn.Sequence
 	for _, q := range queries {
 		all = append(all, must(session.NewSequence(q)))
@@ -196,7 +197,8 @@ func TestPrefillReusesCachedStarts(t *testing.T) {
 	prompt, prefix, lora := adapters()
 	counter := &embedCounter{Trainer: portable.New[float32](1)}
 	m := load(t, counter, 1<<22)
-	session := nn.NewSession(m)
+	session, err := nn.NewSession(m)
+	require.NoError(t, err)
 	for i, c := range []struct {
 		w                adapter.Weights
 		shared, computed int

@@ -1,7 +1,6 @@
 package nn
 
 import (
-	"cmp"
 	"errors"
 
 	"github.com/dptune/dpt/model/engine"
@@ -30,8 +29,7 @@ func (p *Pass) beginCall() {
 	p.calls++
 }
 
-// endCall sets *err if the call was aborted or any of its ops failed. The next call resets the
-// workspaces.
+// endCall sets *err if the call was aborted or any of its ops failed.
 func (p *Pass) endCall(err *error) {
 	p.calls--
 	switch value := recover(); value {
@@ -43,26 +41,39 @@ func (p *Pass) endCall(err *error) {
 	}
 
 	// A call need not end with a download: a prefill has none. Its error must not reach a later call.
-	p.failure = cmp.Or(p.failure, engine.Synchronize(p.Engine))
+	if p.device != nil && p.device.Failed() {
+		p.failure = p.device.Synchronize()
+	}
 	if p.failure != nil {
 		*err = p.failure
-		p.invalidate()
+		p.release()
 	}
 }
 
-// invalidate discards the results that the engine holds for later calls.
-func (p *Pass) invalidate() {
+// release discards the results that the engine holds for later calls, and returns the memory of the
+// workspaces to the device.
+func (p *Pass) release() {
+	p.begin()
+	p.Call.Reset()
+	p.prefixes.ws.Reset()
 	p.prefixes = prefixCache{ws: p.prefixes.ws}
 	p.lora.invalidate()
 	for _, cache := range p.caches {
 		cache.Invalidate()
 	}
+	if p.device != nil {
+		p.device.Trim()
+	}
 }
+
+// ReleaseMemory frees the device memory that earlier calls have kept for reuse. No call may be in
+// progress.
+func (m *Model) ReleaseMemory() { m.pass.release() }
 
 // check ends the call if the engine has returned an error.
 func (p *Pass) check(err error) {
 	if err != nil {
-		p.failure = cmp.Or(p.failure, err)
+		p.failure = err
 		panic(abort{})
 	}
 }

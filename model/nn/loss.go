@@ -99,7 +99,7 @@ func (m *Model) StagedLossGrads(
 }
 
 // callEnd returns the end of the micro-batches, starting at lo, whose gradients are accumulated
-// together. Their accumulators fit in an additional quarter of Options.MaxElems.
+// together. Their accumulators fit in a quarter of Options.MaxElems.
 //
 // These micro-batches have the same common prefix. If an engine sums a LoRA gradient over all
 // tokens of a micro-batch in one op, they must also fit in one pass.
@@ -110,12 +110,9 @@ func (m *Model) callEnd(w adapter.Weights, microBatches [][]Pair, lo int) int {
 		hi++
 	}
 
+	accumulators := m.accumulatorElems(w, common)
 	if m.plan.limit > 0 {
-		// A PromptAccumulator needs about three times the prompt's size, and a head uses float64.
-		elems := 4*len(w.Prompt) + loraSize(w.LoRA) + 2*headSize(w.Head)
-		elems += (w.Prefix.Len() + len(w.Prompt)/m.info.Dim + len(common)) * m.info.PromptKV
-		elems += w.Prefix.Size() + 2*m.pass.prefixElems(w.Prefix)
-		fitting := m.plan.limit / 4 / max(elems, 1)
+		fitting := m.plan.limit / 4 / max(accumulators, 1)
 		hi = min(hi, lo+max(1, fitting))
 	}
 
@@ -129,8 +126,18 @@ func (m *Model) callEnd(w adapter.Weights, microBatches [][]Pair, lo int) int {
 				elems += m.elems(w, Pair{Source: window, Target: p.Target}, true)
 			}
 		}
-		return elems
+		return elems + accumulators
 	})
+}
+
+// accumulatorElems returns the size of the gradient accumulators of a micro-batch with the given
+// common prefix.
+func (m *Model) accumulatorElems(w adapter.Weights, common []int32) int {
+	// A PromptAccumulator needs about three times the prompt's size, and a head uses float64.
+	elems := 4*len(w.Prompt) + loraSize(w.LoRA) + 2*headSize(w.Head)
+	elems += (w.Prefix.Len() + len(w.Prompt)/m.info.Dim + len(common)) * m.info.PromptKV
+	elems += w.Prefix.Size() + 2*m.pass.prefixElems(w.Prefix)
+	return elems
 }
 
 // splitsMicroBatches reports whether a pass may end inside a micro-batch; see callEnd.
@@ -217,6 +224,8 @@ func (m *Model) lossGrads(
 	if train {
 		prompt.MicroBatches = n
 	}
+	m.plan.reserved = n * m.accumulatorElems(w, prompt.CommonPrefix)
+	defer func() { m.plan.reserved = 0 }()
 
 	m.beginPrompt(prompt, w.Prefix)
 	m.arrange(w, microBatches)

@@ -1,6 +1,7 @@
 package nn
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -50,6 +51,8 @@ type Options struct {
 	// Interrupted, if set, is polled before each layer. If it returns true, the current call fails
 	// with ErrInterrupted.
 	Interrupted func() bool
+	// Device is the accelerator behind an engine that is wrapped.
+	Device engine.Accelerator
 }
 
 // Model trains adapters and runs inference on a Network. It reuses memory across calls and is not
@@ -78,6 +81,8 @@ func New(eng engine.Engine, arch Architecture, w Weights, opt Options) (*Model, 
 		cache: eng.NewWorkspace(),
 	}
 
+	device, _ := eng.(engine.Accelerator)
+	m.pass.device = cmp.Or(opt.Device, device)
 	m.pass.lora.modules = map[string]*module{}
 	m.pass.perExample = m.info.DecoderOnly
 	l := &Loader{Pass: &m.pass, Weights: w, Options: opt}

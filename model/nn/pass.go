@@ -20,9 +20,10 @@ type Pass struct {
 	prefixLayers map[string]*prefixLayer // by name; the map is immutable
 	interrupted  func() bool
 
-	calls   int            // calls counts the calls in progress, of which all but one are preempted.
-	failure error          // failure is the first engine error of those calls.
-	caches  []ReusingCache // caches holds the KV caches that outlive a call.
+	device  engine.Accelerator // device is nil on a CPU.
+	calls   int                // calls counts the calls in progress, of which all but one are preempted.
+	failure error              // failure is the latest engine error of those calls.
+	caches  []ReusingCache     // caches holds the KV caches that outlive a call.
 }
 
 // Memory holds the buffers of a pass. A Session swaps it out to preempt the pass. Each workspace

@@ -3,6 +3,7 @@ package nn
 // planner splits a call into passes that fit in memory.
 type planner struct {
 	limit       int // Options.MaxElems
+	reserved    int // reserved is the part of the limit that the gradient accumulators of a call take.
 	largestPass int // number of items in the largest pass since the last HalveMaxElems
 }
 
@@ -26,12 +27,12 @@ func (m *Model) HalveMaxElems() bool {
 // passEnd returns the end of the pass that starts at item lo of n. It uses as few passes as the
 // limit allows and balances their sizes. A pass has at least one item.
 func (pl *planner) passEnd(lo, n int, size func(i int) int) int {
-	limit := pl.limit
-	if limit == 0 {
+	if pl.limit == 0 {
 		pl.largestPass = max(pl.largestPass, n-lo)
 		return n
 	}
 
+	limit := pl.limit - pl.reserved
 	all := 0
 	passes := 1
 	pass := 0

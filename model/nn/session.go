@@ -31,8 +31,11 @@ const MaxDepth = 3
 const maxCacheRows = 1 << 17
 
 // NewSession divides Options.MaxElems equally between the caches and the activations of steps. The
-// memory is freed when the engine is closed.
-func NewSession(m *Model) *Session {
+// memory is freed when the engine is closed. It fails if the device has no room for the caches.
+func NewSession(m *Model) (_ *Session, err error) {
+	m.pass.beginCall()
+	defer m.pass.endCall(&err)
+
 	half := cmp.Or(m.MaxElems(), math.MaxInt) / 2
 	rows := min(half/max(m.cacheElems(1, 1), 1), maxCacheRows)
 	s := newSession(m, m.pass.Engine.NewWorkspace(), rows, rows)
@@ -42,7 +45,7 @@ func NewSession(m *Model) *Session {
 	if cache, ok := s.cache.(ReusingCache); ok {
 		m.pass.caches = append(m.pass.caches, cache)
 	}
-	return s
+	return s, nil
 }
 
 func newSession(m *Model, ws engine.Workspace, sourceRows, kvRows int) *Session {

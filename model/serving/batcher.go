@@ -58,6 +58,7 @@ type Batcher struct {
 	limits  Limits
 	waiting atomic.Int64
 	ended   chan struct{}
+	failed  chan error
 
 	cacheMu sync.Mutex
 	cache   cache
@@ -94,18 +95,27 @@ type update struct {
 }
 
 // New starts a Batcher, which has exclusive use of the backbone until Close returns. If observe is
-// not nil, it is called after each step.
-func New(backbone *model.Backbone, limits Limits, observe func(Batch)) *Batcher {
+// not nil, it is called after each step. It fails if the device has no room for the KV cache.
+func New(backbone *model.Backbone, limits Limits, observe func(Batch)) (*Batcher, error) {
+	session, err := backbone.NewSession()
+	if err != nil {
+		return nil, fmt.Errorf("allocate the KV cache: %w", err)
+	}
+
 	limits = Limits{Waiting: cmp.Or(limits.Waiting, 1024), Batch: cmp.Or(limits.Batch, 64)}
-	b := &Batcher{session: backbone.NewSession(), limits: limits, ended: make(chan struct{})}
+	b := &Batcher{session: session, limits: limits, ended: make(chan struct{}), failed: make(chan error, 1)}
 	b.changed = sync.NewCond(&b.mu)
 	go func() {
 		defer close(b.ended)
 		s := &scheduler{batcher: b, session: b.session, observe: observe}
 		s.run()
 	}()
-	return b
+	return b, nil
 }
+
+// Failed delivers an error that has destroyed the GPU's context. Every later request fails too, and
+// only a new process can use the GPU again.
+func (b *Batcher) Failed() <-chan error { return b.failed }
 
 // CheckSize returns ErrTooLarge if no request can have that many queries with that many targets or
 // classes each. Callers can use it before they tokenize a request.

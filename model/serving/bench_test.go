@@ -43,7 +43,7 @@ func BenchmarkMixedPass(b *testing.B) {
 
 	const queries = 64
 	adapters := benchAdapters(b, queries, backbone.Dim())
-	batcher := New(backbone, Limits{}, nil)
+	batcher := newBatcher(b, backbone, Limits{}, nil)
 	defer batcher.Close()
 
 	pass := func(different int) time.Duration {

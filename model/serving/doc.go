@@ -1,7 +1,7 @@
 // Package serving batches concurrent inference requests for many adapters on one frozen
 // backbone:
 //
-//	b := serving.New(backbone, serving.Limits{}, nil)
+//	b, err := serving.New(backbone, serving.Limits{}, nil)
 //	defer b.Close()
 //	p, err := serving.NewAdapter(file) // from adapter.Read
 //	...

@@ -3,12 +3,14 @@ package serving
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"runtime"
 	"slices"
 	"time"
 
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/panics"
 	"github.com/dptune/dpt/model/nn"
 )
@@ -194,6 +196,9 @@ func (s *scheduler) execute(class int, batch []*task) {
 	}
 
 	err := panics.Catch(func() error { return s.session.Step(sequences, yield) })
+	if errors.Is(err, fault.ErrGPULost) && len(s.batcher.failed) == 0 {
+		s.batcher.failed <- err
+	}
 	retry := err != nil && slices.ContainsFunc(batch, func(t *task) bool { return t.request != batch[0].request })
 	s.credit[class] += time.Since(resumed)
 	stats.Adapters = len(adapters)

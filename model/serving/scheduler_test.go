@@ -28,7 +28,7 @@ func withStepper(t *testing.T, limits Limits, f func(*testing.T, stepper)) {
 	backbone := open(t)
 	synctest.Test(t, func(t *testing.T) {
 		s := stepper{steps: make(chan int)}
-		s.Batcher = New(backbone, limits, func(b Batch) { s.steps <- b.Queries })
+		s.Batcher = newBatcher(t, backbone, limits, func(b Batch) { s.steps <- b.Queries })
 		defer s.Close()
 		defer s.drain()
 		f(t, s)
@@ -154,7 +154,7 @@ func TestMemoryLimit(t *testing.T) {
 	require.NoError(t, err)
 	defer backbone.Close()
 
-	b := New(backbone, Limits{}, nil)
+	b := newBatcher(t, backbone, Limits{}, nil)
 	replies, err := b.Infer(t.Context(), Query{Source: []int32{5, 1}, Targets: slices.Repeat([][]int32{{5, 1}}, 2000)})
 	b.Close()
 	require.NoError(t, err)

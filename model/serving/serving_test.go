@@ -159,7 +159,7 @@ func TestConcurrentQueries(t *testing.T) {
 	}
 
 	observed := 0
-	b := New(backbone, Limits{Batch: 7}, func(p Batch) {
+	b := newBatcher(t, backbone, Limits{Batch: 7}, func(p Batch) {
 		observed += p.Queries
 		assert.GreaterOrEqual(t, p.Queries, 1)
 		assert.LessOrEqual(t, p.Queries, 7)
@@ -183,4 +183,10 @@ func TestConcurrentQueries(t *testing.T) {
 
 	_, err := b.Infer(t.Context(), questions[0].Query)
 	assert.ErrorIs(t, err, ErrClosed, "after Close")
+}
+
+func newBatcher(t testing.TB, backbone *model.Backbone, limits Limits, observe func(Batch)) *Batcher {
+	b, err := New(backbone, limits, observe)
+	require.NoError(t, err)
+	return b
 }

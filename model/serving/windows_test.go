@@ -31,7 +31,7 @@ func TestDocumentRunsOneWindowPerStep(t *testing.T) {
 	require.NoError(t, err)
 
 	steps := 0
-	batcher := New(backbone, Limits{}, func(Batch) { steps++ })
+	batcher := newBatcher(t, backbone, Limits{}, func(Batch) { steps++ })
 	got, err := batcher.Infer(t.Context(), Query{Adapter: served, Source: source})
 	batcher.Close()
 	require.NoError(t, err)

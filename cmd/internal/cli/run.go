@@ -175,7 +175,7 @@ func exitCode(err error) int {
 	_, faulty := errors.AsType[*FaultyError](err)
 	_, usage := errors.AsType[*UsageError](err)
 	switch {
-	case faulty || fault.IsDisk(err):
+	case faulty || fault.IsDisk(err) || errors.Is(err, fault.ErrGPULost):
 		return ExitFaulty
 	case !fault.IsPermanent(err):
 		return ExitFailed

@@ -39,12 +39,15 @@ func (l *Leader) waitReason() string {
 		return fmt.Sprintf("waiting for %s to reconnect", format.Count(l.run.expected-len(l.run.available()), "worker"))
 	}
 
-	reason := fmt.Sprintf("waiting for %s; %s",
-		format.Count(missing, "worker"), l.cfg.WorkerAdvice)
+	return fmt.Sprintf("waiting for %s; %s", format.Count(missing, "worker"), l.waitRemedy())
+}
+
+// waitRemedy says how to add a worker, and why those that have tried cannot take part.
+func (l *Leader) waitRemedy() string {
 	if rejections := l.run.describeRejections(); rejections != "" {
-		reason += "; rejected: " + rejections
+		return l.cfg.WorkerAdvice + "; rejected: " + rejections
 	}
-	return reason
+	return l.cfg.WorkerAdvice
 }
 
 const (
@@ -70,7 +73,7 @@ func (l *Leader) warnIfWaiting(now time.Time) {
 		return
 	}
 
-	l.logger.Warn("waiting for workers", "remedy", l.cfg.WorkerAdvice,
+	l.logger.Warn("waiting for workers", "remedy", l.waitRemedy(),
 		"ready", len(l.run.available()), "want", need, "step", l.committedStep())
 }
 

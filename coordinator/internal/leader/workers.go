@@ -203,7 +203,8 @@ func (jr *jobRun) checkNumerics(w *tracker.Worker, numerics string) bool {
 	if want == "" || numerics == want || jr.cfg.AllowMixedNumerics {
 		return true
 	}
-	jr.reject(w, "worker %s computes with %q, the job with %q: %s", w.ID, numerics, want, tracker.NumericsRemedy)
+	jr.reject(w, "worker %s computes with %q, the job with %q: %s",
+		w.ID, numerics, want, tracker.NumericsRemedy(numerics, want))
 	return false
 }
 

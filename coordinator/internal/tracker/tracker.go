@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/model/engine"
 )
 
 // Tracker holds the connected workers. It is not safe for concurrent use.
@@ -176,9 +177,11 @@ func (t *Tracker) Silent(since time.Time) (list []*Worker) {
 	return list
 }
 
-// NumericsRemedy explains how to resolve a numerics mismatch.
-const NumericsRemedy = "use the same engine, dtype and device type, " +
-	"or restart training with --allow-mixed-numerics to continue without bitwise reproducibility"
+// NumericsRemedy explains how to resolve a mismatch of two numerics classes.
+func NumericsRemedy(a, b string) string {
+	return engine.ExplainNumerics(a, b) +
+		", or restart training with --allow-mixed-numerics to continue without bitwise reproducibility"
+}
 
 // Incompatible maps the IDs of workers that cannot run the job to the reason. Before the first
 // generation, it includes workers outside the largest numerics group.
@@ -206,7 +209,7 @@ func (t *Tracker) Incompatible() map[string]string {
 // NumericsMismatch describes why two workers cannot share a generation.
 func NumericsMismatch(w, o *Worker) string {
 	return fmt.Sprintf("worker %s computes with %q, worker %s with %q: %s",
-		w.ID, w.Numerics, o.ID, o.Numerics, NumericsRemedy)
+		w.ID, w.Numerics, o.ID, o.Numerics, NumericsRemedy(w.Numerics, o.Numerics))
 }
 
 // groups divides the admitted workers into those that can share a generation, preserving their

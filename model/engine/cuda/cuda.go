@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"log/slog"
 
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/engine/cuda/internal/driver"
 	"github.com/dptune/dpt/model/engine/cuda/kernels"
@@ -78,8 +79,9 @@ func open(opt Options) (*Engine, error) {
 	}
 
 	err = selfTest(dev, lt, opt)
-	// Falling back for lack of memory would make the numerics class depend on other processes.
-	if err != nil && lt != nil && !errors.Is(err, driver.ErrOutOfMemory) {
+	// Falling back for lack of memory would make the numerics class depend on other processes, and
+	// nothing can run in a lost context.
+	if err != nil && lt != nil && !errors.Is(err, driver.ErrOutOfMemory) && !errors.Is(err, fault.ErrGPULost) {
 		opt.Logger.Warn("GPU self-test failed; retrying without cuBLASLt", "reason", err)
 		lt.Close()
 		lt = nil
@@ -151,11 +153,12 @@ func (e *Engine) Name() string {
 		e.info.Driver/1000, e.info.Driver%1000/10, matmuls)
 }
 
-// Numerics returns a class such as "cuda/bf16/sm_90/0123456789abcdef/cublasLt
-// 12.9.1/0123456789abcdef", with digests of the kernels and of trial matmul results.
+// Numerics returns a class such as "cuda/bf16/sm_90/0123456789abcdef/0123456789abcdef", with
+// digests of the kernels and of trial matmul results. It omits the version of cuBLASLt, because
+// separately installed machines rarely have the same one, and only its results matter.
 func (e *Engine) Numerics() string {
-	return fmt.Sprintf("cuda/%s/sm_%d%d/%s/%s", e.dtype(), e.info.Major, e.info.Minor, kernels.Digest()[:16],
-		e.planner.numerics())
+	return fmt.Sprintf("cuda/%s/sm_%d%d/%s/%016x", e.dtype(), e.info.Major, e.info.Minor, kernels.Digest()[:16],
+		e.planner.digest())
 }
 
 // FreezeNumerics makes weights of new shapes, such as LoRA factors, use the native kernels, so that

@@ -100,12 +100,12 @@ func TestTuring(t *testing.T) {
 
 func TestSelfTestFallsBackToNativeMatmuls(t *testing.T) {
 	e := mustOpen(t, Options{SelfTest: func(e engine.Trainer) error {
-		if strings.Contains(e.Numerics(), "cublasLt") {
+		if strings.Contains(e.Name(), "cublasLt") {
 			return errors.New("mismatch")
 		}
 		_, err := e.NewLinear(engine.LinearSpec{In: 8, Weights: [][]float32{make([]float32, 64)}})
 		return err
 	}})
-	assert.True(t, strings.HasSuffix(e.Numerics(), "/native"))
+	assert.True(t, strings.HasSuffix(e.Name(), "/native"))
 	assert.Empty(t, e.planner.plans, "want a new engine with native matmuls")
 }

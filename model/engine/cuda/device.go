@@ -3,8 +3,10 @@
 package cuda
 
 import (
+	"errors"
 	"fmt"
 
+	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/engine/cuda/internal/driver"
 )
 
@@ -25,7 +27,7 @@ func openDevice(gpu int) (*driver.Device, error) {
 		return nil, err
 	}
 	if n == 0 {
-		return nil, fmt.Errorf("found no GPU")
+		return nil, fmt.Errorf("found %w", engine.ErrNoGPU)
 	}
 
 	var why error
@@ -38,7 +40,7 @@ func openDevice(gpu int) (*driver.Device, error) {
 			}
 			_ = dev.Close() // Report why the GPU was skipped instead.
 		}
-		if why == nil {
+		if why == nil || errors.Is(why, engine.ErrNoGPU) {
 			why = err
 		}
 	}
@@ -64,6 +66,9 @@ func checkFree(i int, dev *driver.Device) error {
 
 // Memory implements engine.Accelerator.
 func (e *Engine) Memory() (free, total int64, err error) { return e.dev.Free() }
+
+// Failed implements engine.Accelerator.
+func (e *Engine) Failed() bool { return e.dev.Err() != nil }
 
 // Synchronize implements engine.Accelerator.
 func (e *Engine) Synchronize() error { return e.dev.Synchronize() }

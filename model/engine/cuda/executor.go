@@ -15,11 +15,11 @@ type executor struct {
 	info driver.Info
 	bf16 bool
 
-	held          map[driver.Pointer]int // sizes of the weight and workspace allocations
-	allocFailures int                    // number of failed tensor allocations
-	staging       block                  // device buffer for dtype conversion
-	scratch       block                  // temporary memory of the current op
-	args          *[32]uint64            // kernel arguments; allocated separately to satisfy cgo's pointer rules
+	held       map[driver.Pointer]int // sizes of the weight and workspace allocations
+	workspaces []*workspace
+	staging    block       // device buffer for dtype conversion
+	scratch    block       // temporary memory of the current op
+	args       *[32]uint64 // kernel arguments; allocated separately to satisfy cgo's pointer rules
 }
 
 func newExecutor(dev *driver.Device, bf16 bool) *executor {

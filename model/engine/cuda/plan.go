@@ -46,7 +46,7 @@ type matmulPlan struct {
 	// small is a bitwise identical algorithm with better occupancy for up to smallRows rows.
 	small     driver.LtAlgorithm
 	smallRows int
-	digest    uint64 // fingerprint of the results; 0 for the native kernels
+	digest    uint64 // fingerprint of the results
 }
 
 // run launches a matmul according to a plan.

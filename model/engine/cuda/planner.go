@@ -28,9 +28,11 @@ const (
 	smallRows        = 512
 	typicalSmallRows = 128
 
-	// trialRows is the size of a plan's first trial. It is the same on all GPUs, because the results
-	// identify the numerics class.
+	// trialRows is the size of a cuBLASLt plan's first trial.
 	trialRows = smallRows + 1
+	// digestRows is the number of rows whose results identify the numerics class, and the size of a
+	// native plan's trial. An odd count leaves a partial tile.
+	digestRows = 65
 
 	// maxLaunchElems limits the operands of extended plans. It bounds the memory of trials and avoids
 	// 32-bit index overflows in cuBLASLt.
@@ -134,7 +136,7 @@ func (e *planner) countShape(m *matmulPlan) {
 
 // nativePlan verifies the native kernels, which are batch invariant by construction.
 func (e *planner) nativePlan(s shape) (*matmulPlan, error) {
-	t, err := newTrial(e, s, 65) // An odd row count leaves a partial tile.
+	t, err := newTrial(e, s, digestRows)
 	if err != nil {
 		return nil, err
 	}
@@ -145,6 +147,12 @@ func (e *planner) nativePlan(s shape) (*matmulPlan, error) {
 	defer func(n int) { e.info.Multiprocessors = n }(e.info.Multiprocessors)
 	e.info.Multiprocessors = 1
 	m := &matmulPlan{shape: s, native: true}
+	if !e.frozen && !e.temporary {
+		m.digest, err = t.digest(m, nil, nil)
+	}
+	if err != nil {
+		return nil, err
+	}
 	return m, t.checkExact(m)
 }
 
@@ -285,14 +293,10 @@ func (e *planner) extend(m *matmulPlan, rows int) error {
 	return nil
 }
 
-// numerics returns "native", or the cuBLASLt version with a digest of all plans' results.
-func (e *planner) numerics() string {
-	if e.lt == nil {
-		return "native"
-	}
-	var sum uint64 // A sum is independent of the loading order.
+// digest identifies the results of all plans.
+func (e *planner) digest() (sum uint64) {
 	for _, m := range e.plans {
-		sum += m.digest
+		sum += m.digest // A sum is independent of the loading order.
 	}
-	return fmt.Sprintf("cublasLt %s/%016x", e.lt.Version(), sum)
+	return sum
 }

@@ -146,19 +146,25 @@ func (t *trial) compare(reference, m *matmulPlan, accumulate bool, sizes ...int)
 
 // checkInvariant tests a plan for batch invariance and returns a digest of its results.
 func (t *trial) checkInvariant(m *matmulPlan) (uint64, error) {
+	return t.digest(m, []int{1, 2, 17, 65, 128, 200, smallRows, t.rows/2 + 1}, []int{1, 130})
+}
+
+// digest identifies how a plan rounds, without and with accumulation. Batches of the given sizes must
+// reproduce those results.
+func (t *trial) digest(m *matmulPlan, plainSizes, accumulatedSizes []int) (uint64, error) {
 	t.randomWeight()
-	plain, err := t.compare(m, m, false, 1, 2, 17, 65, 128, 200, smallRows, t.rows/2+1)
+	plain, err := t.compare(m, m, false, plainSizes...)
 	if err != nil {
 		return 0, err
 	}
 
-	accumulated, err := t.compare(m, m, true, 1, 130)
+	accumulated, err := t.compare(m, m, true, accumulatedSizes...)
 	if err != nil {
 		return 0, err
 	}
 
 	h := fnv.New64a()
-	fmt.Fprint(h, t.shape, plain[:trialRows], accumulated[:trialRows])
+	fmt.Fprint(h, t.shape, plain[:digestRows], accumulated[:digestRows])
 	return h.Sum64(), nil
 }
 

@@ -80,6 +80,30 @@ func TestWorkspace(t *testing.T) {
 	}
 }
 
+// Engines share a class exactly if they compute the same bits, whichever library they have.
+func TestNumericsDescribeResults(t *testing.T) {
+	classOf := func(settings ...emulated.Setting) string {
+		emulated.Use(t, settings...)
+		e := mustOpen(t, Options{})
+		newMatmuls(t, e, rand.New(rand.NewPCG(1, 2)), 1, 64, 264, normal)
+		return e.Numerics()
+	}
+	older := classOf(emulated.Setting{Name: emulated.LtVersion, Value: "120902"})
+	newer := classOf(emulated.Setting{Name: emulated.LtVersion, Value: "130100"})
+	assert.Equal(t, older, newer)
+
+	unsuitable := classOf(emulated.Setting{Name: emulated.Workspace, Value: "1000000000"})
+	missing := classOf(emulated.Setting{Name: "DPT_LIBCUBLASLT", Value: "none"})
+	assert.Equal(t, missing, unsuitable, "both use the native kernels")
+}
+
+// A lack of memory is transient, so it must not select the native kernels and their class.
+func TestCublasLtWithoutMemory(t *testing.T) {
+	emulated.Use(t, emulated.Setting{Name: emulated.MatmulFault, Value: "no handle"})
+	_, err := New(Options{})
+	assert.ErrorIs(t, err, engine.ErrOutOfMemory)
+}
+
 // Disabling cuBLASLt selects the native kernels.
 func TestWithoutCublasLt(t *testing.T) {
 	emulated.Use(t)
@@ -89,7 +113,7 @@ func TestWithoutCublasLt(t *testing.T) {
 		require.NoError(t, err)
 		p := newMatmuls(t, e, rand.New(rand.NewPCG(1, 2)), 300, 64, 264, normal)
 		p.checkRows(t, e, 300)
-		assert.Regexp(t, "/native$", e.Numerics())
+		assert.Regexp(t, "/native$", e.Name())
 		assert.NoError(t, e.Close())
 	}
 }

@@ -17,11 +17,10 @@ const (
 	chunkBytes = 1 << 20
 )
 
-// workspace is a bump allocator for device memory. Reset merges its chunks into one that exceeds
-// the peak usage, so a repeated step does not allocate.
+// workspace is a bump allocator for device memory. Several chunks are replaced after a Reset by one
+// that exceeds the peak usage, so a repeated step does not allocate.
 //
-// After an allocation fails, ops are no-ops until Download or Argmax returns the error. Every
-// workspace then frees its memory at its next Reset, so that a smaller step can succeed.
+// After an allocation fails, ops are no-ops until Download or Argmax returns the error.
 type workspace struct {
 	stack.Marks
 	e       *executor
@@ -30,7 +29,6 @@ type workspace struct {
 	used    int // bytes allocated from that chunk
 	live    int // total bytes allocated
 	peak    int // maximum of live
-	seen    int // executor.allocFailures at the latest Reset
 	tensors stack.Stack[tensor]
 	masks   stack.Stack[mask]
 	indexes stack.Stack[index]
@@ -45,6 +43,7 @@ type workspace struct {
 func (e *executor) NewWorkspace() engine.Workspace {
 	w := &workspace{e: e}
 	w.Track(&w.chunk, &w.used, &w.live, &w.tensors.Used, &w.masks.Used, &w.indexes.Used, &w.segs.Used)
+	e.workspaces = append(e.workspaces, w)
 	return w
 }
 
@@ -71,16 +70,16 @@ func (w *workspace) take(n int) driver.Pointer {
 	}
 
 	if w.chunk == len(w.chunks) {
-		all := 0
-		for _, c := range w.chunks {
-			all += c.size
+		if w.e.dev.Err() != nil { // No op will use the memory.
+			return 0
 		}
 
-		if err := w.grow(max(size, all/4, chunkBytes)); err != nil {
+		// Leave headroom for a slightly larger step, unless there is no room for it.
+		expected := w.peak - w.live + w.peak/8
+		if err := w.grow(max(size, expected, chunkBytes)); err != nil {
 			err = w.grow(size)
 			if err != nil {
 				w.e.dev.Fail(fmt.Errorf("memory for tensors: %w", err))
-				w.e.allocFailures++
 				return 0
 			}
 		}
@@ -160,22 +159,29 @@ func (w *workspace) Segments(spec engine.SegmentSpec) engine.Segments {
 }
 
 func (w *workspace) Reset() {
-	short := w.seen != w.e.allocFailures
-	if short || len(w.chunks) > 1 {
-		for _, c := range w.chunks {
-			w.e.free(c.p)
-		}
-		w.chunks = w.chunks[:0]
+	if len(w.chunks) > 1 {
+		w.freeChunks()
 	}
-
-	switch {
-	case short:
-		w.seen = w.e.allocFailures
-		w.peak = 0
-	case len(w.chunks) == 0 && w.peak > 0:
-		// Leave headroom for a slightly larger step. If this fails, take allocates on demand.
-		_ = w.grow(w.peak + w.peak/8)
-	}
-
 	w.Marks.Reset()
+}
+
+func (w *workspace) freeChunks() {
+	for _, c := range w.chunks {
+		w.e.free(c.p)
+	}
+	w.chunks = w.chunks[:0]
+}
+
+// Trim implements engine.Accelerator.
+func (e *executor) Trim() {
+	for _, w := range e.workspaces {
+		if w.live == 0 {
+			w.freeChunks()
+			w.peak = 0
+		}
+	}
+	for _, b := range []*block{&e.staging, &e.scratch} {
+		e.free(b.p)
+		*b = block{}
+	}
 }

@@ -38,7 +38,6 @@ type Engine struct {
 type Profile struct {
 	device  engine.Accelerator // nil on a CPU
 	wait    bool
-	failed  error // deferred error from Synchronize
 	part    string
 	entries map[key]*Entry
 	order   []key
@@ -121,21 +120,10 @@ func (m *Profile) Wait(on bool) bool {
 	return m.device != nil
 }
 
-// failure combines err with any deferred error.
-func (m *Profile) failure(err error) error {
-	if err == nil {
-		err = m.failed
-	}
-	m.failed = nil
-	return err
-}
-
 func (m *Profile) record(kind Kind, flops float64, began time.Time) {
-	if m.wait {
-		err := m.device.Synchronize()
-		if m.failed == nil {
-			m.failed = err
-		}
+	// Synchronizing after a failure would consume the error that the caller's download must report.
+	if m.wait && !m.device.Failed() {
+		_ = m.device.Synchronize() // A kernel's error is sticky, so that download reports it too.
 	}
 
 	k := key{m.part, kind}

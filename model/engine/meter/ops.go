@@ -17,14 +17,14 @@ func (m *Engine) DownloadFloat32(dst []float32, src engine.Tensor) error {
 	began := time.Now()
 	err := m.Engine.DownloadFloat32(dst, src)
 	m.record(Other, 0, began)
-	return m.failure(err)
+	return err
 }
 
 func (m *Engine) Download(dst []float64, src engine.Tensor) error {
 	began := time.Now()
 	err := m.Engine.Download(dst, src)
 	m.record(Other, 0, began)
-	return m.failure(err)
+	return err
 }
 
 func (m *Engine) Zero(t engine.Tensor) {
@@ -181,7 +181,7 @@ func (m *Engine) Argmax(dst []int32, logits engine.Tensor) error {
 	began := time.Now()
 	err := m.Engine.Argmax(dst, logits)
 	m.record(Other, 0, began)
-	return m.failure(err)
+	return err
 }
 
 func (m *Engine) LayerNormForward(

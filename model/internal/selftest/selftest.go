@@ -4,7 +4,6 @@
 package selftest
 
 import (
-	"cmp"
 	"fmt"
 	"math"
 	"math/rand/v2"
@@ -82,7 +81,9 @@ func withHead(w adapter.Weights, base adapter.Base) (adapter.Weights, error) {
 
 // compute runs prompt tuning, generation, a prefix and fine-tuning, whose ops include those of
 // LoRA. An encoder trains LoRA and a head instead of generating and fine-tuning.
-func compute(e *tracer, arch nn.Architecture, w nn.Weights) error {
+func compute(e *tracer, arch nn.Architecture, w nn.Weights) (err error) {
+	defer recoverDeviceFailure(&err)
+
 	cfg := arch.Info()
 	r := rand.New(rand.NewPCG(1, 1))
 	tokens := func(n int) []int32 {
@@ -118,8 +119,8 @@ func compute(e *tracer, arch nn.Architecture, w nn.Weights) error {
 
 	losses := make([]float64, len(pairs))
 	grads := make([][]float32, 1)
-	if err := m.LossGrads(tuned, [][]nn.Pair{pairs}, [][]float64{losses}, grads); err != nil || e.err != nil {
-		return cmp.Or(e.err, err)
+	if err := m.LossGrads(tuned, [][]nn.Pair{pairs}, [][]float64{losses}, grads); err != nil {
+		return err
 	}
 
 	grad := make([]float64, len(grads[0]))
@@ -130,7 +131,7 @@ func compute(e *tracer, arch nn.Architecture, w nn.Weights) error {
 	e.results = append(e.results, result{"the loss", losses}, result{"the adapter gradient", grad})
 	query := nn.Query{Adapter: tuned, Source: pairs[1].Source, MaxNew: 2}
 	if _, err := m.Infer([]nn.Query{query}); err != nil {
-		return cmp.Or(e.err, err)
+		return err
 	}
 
 	if len(cfg.Attention) > 0 {
@@ -143,13 +144,13 @@ func compute(e *tracer, arch nn.Architecture, w nn.Weights) error {
 			}
 		}
 		if err := m.LossGrads(tuned, [][]nn.Pair{pairs[1:]}, [][]float64{{0}}, grads); err != nil {
-			return cmp.Or(e.err, err)
+			return err
 		}
 	}
 
 	f, ok := arch.(nn.FineTunable)
 	if !ok {
-		return e.err
+		return nil
 	}
 
 	weights, err := f.ReadAll(w)
@@ -161,5 +162,5 @@ func compute(e *tracer, arch nn.Architecture, w nn.Weights) error {
 	if err == nil {
 		err = trainer.LossGrad(pairs[1:], make([]float64, 1), make([]float32, len(weights)))
 	}
-	return cmp.Or(e.err, err)
+	return err
 }

@@ -19,19 +19,30 @@ type tracer struct {
 	engine.Trainer
 	results   []result
 	reference []result // nil while the reference itself is recorded
-	err       error    // first device error, which ends the recording
+}
+
+// deviceFailure is the value of the panic with which a failed download ends the test. The model
+// cannot see that error, and would continue on tensors that may have no memory.
+type deviceFailure struct{ error }
+
+// recoverDeviceFailure converts that panic to an error. It must be deferred.
+func recoverDeviceFailure(err *error) {
+	switch value := recover().(type) {
+	case nil:
+	case deviceFailure:
+		*err = value.error
+	default:
+		panic(value)
+	}
 }
 
 func (e *tracer) record(op string, outputs ...engine.Tensor) {
 	for _, t := range outputs {
-		if e.err != nil {
-			return
-		}
 		values := make([]float64, t.Rows()*t.Cols())
-		e.err = e.Download(values, t)
-		if e.err == nil {
-			e.results = append(e.results, result{op, values})
+		if err := e.Download(values, t); err != nil {
+			panic(deviceFailure{err})
 		}
+		e.results = append(e.results, result{op, values})
 	}
 }
 
@@ -39,11 +50,9 @@ func (e *tracer) record(op string, outputs ...engine.Tensor) {
 // close to zero for a relative comparison.
 func (e *tracer) recordAttention(op string, out, lse engine.Tensor) {
 	e.record(op, out, lse)
-	if e.err == nil {
-		values := e.results[len(e.results)-1].values
-		for i, v := range values {
-			values[i] = math.Exp(v)
-		}
+	values := e.results[len(e.results)-1].values
+	for i, v := range values {
+		values[i] = math.Exp(v)
 	}
 }
 
@@ -68,7 +77,10 @@ func (e *tracer) NewWorkspace() engine.Workspace {
 func (e *tracer) Argmax(dst []int32, logits engine.Tensor) error {
 	n := logits.Cols()
 	values := make([]float64, len(dst)*n)
-	if err := errors.Join(e.Trainer.Argmax(dst, logits), e.Download(values, logits)); err != nil {
+	if err := e.Trainer.Argmax(dst, logits); err != nil {
+		return err
+	}
+	if err := e.Download(values, logits); err != nil {
 		return err
 	}
 
@@ -86,7 +98,7 @@ func (e *tracer) Argmax(dst []int32, logits engine.Tensor) error {
 // input near zero and change the gradient by far more than the tolerance.
 func (e *tracer) ReLUForward(y, x engine.Tensor, positive engine.Mask) {
 	e.record("the input of ReLUForward", x)
-	if e.reference != nil && e.err == nil {
+	if e.reference != nil {
 		var input []float32
 		for _, v := range e.reference[len(e.results)-1].values {
 			input = append(input, float32(v))

@@ -255,7 +255,10 @@ func Serve() *cli.Command {
 
 		debug.FreeOSMemory()
 		metrics := httpapi.NewMetrics()
-		batcher := serving.New(pipe.Backbone(), f.limits, metrics.Observe)
+		batcher, err := serving.New(pipe.Backbone(), f.limits, metrics.Observe)
+		if err != nil {
+			return err
+		}
 		defer batcher.Close()
 
 		port.Register(metrics.Collectors(library, batcher)...)
@@ -297,6 +300,7 @@ func Serve() *cli.Command {
 		select {
 		case <-ctx.Done():
 		case err = <-server.Failed():
+		case err = <-batcher.Failed():
 		}
 		setNotReady("stopping")
 		return errors.Join(err, server.Stop(f.stopGrace))

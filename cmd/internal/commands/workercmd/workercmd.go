@@ -111,7 +111,11 @@ func New() *cli.Command {
 		defer waiting.Stop()
 		f.stopWaiting = waiting.Stop
 
-		return classify(ctx, f.start(ctx, cmd, std))
+		err := f.start(ctx, cmd, std)
+		if errors.Is(err, model.ErrNoFallback) {
+			err = fmt.Errorf("%w; repair the GPU, or pass --cpu to train without it", err)
+		}
+		return classify(ctx, err)
 	}
 
 	return cmd
@@ -145,6 +149,15 @@ func (f *workerFlags) start(ctx context.Context, cmd *cli.Command, std cli.IO) e
 	options, err := f.engine.Options(cmd)
 	if err != nil {
 		return err
+	}
+
+	// The first worker fixes a job's numerics class. If it fell back to the CPU, the job would reject
+	// every worker whose GPU does work.
+	options.NoFallback = true
+	if options.Device == model.Auto {
+		if err := options.Check(); err != nil {
+			return err
+		}
 	}
 
 	logger := f.log.Logger(std.Err)

@@ -81,7 +81,8 @@ func serveModel(t testing.TB, modelDir string, change func(*Options)) *fixture {
 		Logger:       logger,
 	}
 
-	o.Batcher = serving.New(b, serving.Limits{}, o.Metrics.Observe)
+	o.Batcher, err = serving.New(b, serving.Limits{}, o.Metrics.Observe)
+	require.NoError(t, err)
 	if change != nil {
 		change(&o)
 	}

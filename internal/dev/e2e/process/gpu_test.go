@@ -3,10 +3,15 @@
 package process
 
 import (
+	"net/http"
+	"os"
 	"path/filepath"
+	"regexp"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/engine/cuda/emulated"
@@ -68,4 +73,54 @@ func TestGPUFaultyKernel(t *testing.T) {
 	log := p.stderr.String()
 	assert.Contains(t, log, "AttentionBackward differs from the CPU")
 	assert.NotContains(t, log, "downloading", "want the failed op and no download in the log")
+}
+
+// A worker does not bind its job to the CPU because its GPU is broken. A local command may fall back.
+func TestGPUThatDoesNotStart(t *testing.T) {
+	const systemNotReady = "802"
+	emulated.Use(t, emulated.Setting{Name: emulated.Init, Value: systemNotReady})
+	w := start(t, "dpt-worker")
+	w.mustEnd(4)
+	assert.Contains(t, w.stderr.String(), "--cpu")
+
+	local := start(t, "dpt", "bench", "step", "--shape", "tiny", "--passes", "1")
+	local.mustEnd(0)
+	assert.Contains(t, local.stderr.String(), "the GPU does not start; using the CPU")
+}
+
+func TestGPUCrashInCublasLt(t *testing.T) {
+	emulated.Use(t, emulated.Setting{Name: emulated.MatmulFault, Value: "crash"})
+	p := start(t, "dpt", "bench", "step", "--shape", "tiny", "--gpu", "0")
+	p.mustEnd(4)
+	assert.Contains(t, p.stderr.String(), "DPT_LIBCUBLASLT=none")
+	assert.NotContains(t, p.stderr.String(), "retrying")
+}
+
+// A server and the worker of a queue otherwise outlive their errors, and would look healthy.
+func TestGPULostContext(t *testing.T) {
+	trigger := filepath.Join(t.TempDir(), "lost")
+	emulated.Use(t, emulated.Setting{Name: emulated.Lost, Value: trigger})
+	run := filepath.Join(t.TempDir(), "run")
+	start(t, "dpt-coord", smallJob(run, "--local", "--steps", "1")...).mustEnd(0)
+
+	server := start(t, "dpt", "serve", run, "--gpu", "0", "--listen", "127.0.0.1:0")
+	queue := workerAddrOf(t, start(t, "dpt-coord", "--queue", "--listen", "127.0.0.1:0", "--out", t.TempDir()))
+	worker := start(t, "dpt-worker", "--coord", queue, "--gpu", "0")
+	var url string
+	testutil.Eventually(t, "the server", func() bool {
+		url = regexp.MustCompile(`http://[\d.:]+`).FindString(server.stderr.String())
+		return url != ""
+	})
+	require.NoError(t, os.WriteFile(trigger, nil, 0o666))
+
+	body := strings.NewReader(`{"model": "run", "prompt": "a", "max_tokens": 1}`)
+	response, err := http.Post(url+"/v1/completions", "application/json", body)
+	require.NoError(t, err)
+	defer response.Body.Close()
+	require.Equal(t, http.StatusInternalServerError, response.StatusCode)
+	server.mustEnd(4)
+
+	start(t, "dpt", "submit", "--coord", queue, "--steps", "1").mustEnd(0)
+	worker.mustEnd(4)
+	assert.Contains(t, worker.stderr.String(), "CUDA error 719")
 }

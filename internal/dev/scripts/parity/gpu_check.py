@@ -9,6 +9,7 @@ bfloat16, such as the T4, are checked in float32.
 """
 
 import argparse
+import contextlib
 import datetime
 import json
 import os
@@ -16,6 +17,7 @@ import pathlib
 import re
 import shutil
 import signal
+import socket
 import statistics
 import subprocess
 import sys
@@ -50,8 +52,8 @@ def main():
     began = time.monotonic()
     check = Check(args)
     check.describe_gpu()
-    for stage in (check.smoke_test, check.tests, check.sanitizer, check.matmuls, check.steps, check.default_job,
-                  check.peers):
+    for stage in (check.smoke_test, check.tests, check.workers, check.sanitizer, check.matmuls, check.steps,
+                  check.default_job, check.peers):
         if not check.failed:
             stage()
     check.report(f"\n{'FAILED' if check.failed else 'Passed'} after {time.monotonic() - began:.0f} s.")
@@ -143,8 +145,36 @@ class Check:
         self.require("Agreement with the CPU, LoRA, heads and determinism",
                      [HERE / "model.test", "-test.v", "-test.run", "TestGPU(NearCPU|LoRA|Determinism)"],
                      cwd=HERE / "model")
+        self.require("Equal results after running out of memory",
+                     [HERE / "model.test", "-test.v", "-test.run", "TestGPUOccupiedMemory"], cwd=HERE / "model")
         self.require("Driver tests", [HERE / "driver.test", "-test.v"])
         self.require("Engine tests, including batch invariance", [HERE / "cuda.test", "-test.v"])
+
+    def workers(self):
+        """Compares the digests of per-layer DPT on one worker, and on two that share the GPU."""
+        digests = [self.train_on(count) for count in (1, 2)]
+        if not self.failed:
+            self.failed = digests[0] != digests[1]
+            self.report(f"- Equal digests on one and two workers: {'FAILED' if self.failed else 'passed'}")
+
+    def train_on(self, count):
+        """Returns the state digest of a short job on the embedded model, or None if it fails."""
+        with socket.create_server(("127.0.0.1", 0)) as listener:
+            address = f"127.0.0.1:{listener.getsockname()[1]}"
+        with tempfile.TemporaryDirectory() as temporary, contextlib.ExitStack() as cleanup:
+            work = pathlib.Path(temporary)
+            for name in "dpt-coord", "dpt-worker":
+                (work / name).symlink_to(HERE / "dpt")
+            for _ in range(count):
+                command = [work / "dpt-worker", f"--coord={address}", "--gpu=0", "--quiet"]
+                worker = cleanup.enter_context(subprocess.Popen(command, env=self.env))
+                cleanup.callback(worker.kill)
+
+            self.require(f"A job with --nodes {count}", [
+                work / "dpt-coord", "--listen", address, "--nodes", count, "--min-nodes", count, "--steps", 4,
+                "--prompt-layers", "all", "--batch-size", 4, "--micro-batch", 1, "--eval-every", -1,
+                "--out", work / "run"])
+            return None if self.failed else json.loads((work / "run/job.json").read_text())["state_digest"]
 
     def sanitizer(self):
         toolkits = sorted(str(d) for d in pathlib.Path("/usr/local").glob("cuda*/bin"))

@@ -57,8 +57,17 @@ const (
 	DisabledKernel  = "DPT_EMULATED_DISABLED_KERNEL" // name of a kernel whose launches do nothing
 	// MatmulFault injects a fault into cuBLASLt. "zero backward" and "zero first" zero the results of
 	// backward matmuls and of the first algorithm. "reject large" and "reorder large" apply above
-	// 1,500 rows. "out of memory" fails every matmul.
+	// 1,500 rows. "out of memory" fails every matmul, and "no handle" cublasLtCreate. "crash" writes to
+	// an illegal address.
 	MatmulFault = "DPT_EMULATED_MATMUL_FAULT"
+	// LtVersion is the version that cuBLASLt reports, such as 130100 for 13.1.0.
+	LtVersion = "DPT_EMULATED_LT_VERSION"
+	// Failing, if n, fails the nth allocation after it has changed, and the next, which may be a retry.
+	Failing = "DPT_EMULATED_FAILING"
+	// Garbage is the byte that fills new allocations below 16 MiB. The default of 255 makes NaN.
+	Garbage = "DPT_EMULATED_GARBAGE"
+	// Lost names a file. Once it exists, a synchronization destroys the context.
+	Lost = "DPT_EMULATED_LOST"
 )
 
 // DTypes returns the dtypes to test. Set DPT_TEST_DTYPES=f32 for a GPU without bfloat16.
@@ -91,8 +100,9 @@ func Use(t testing.TB, settings ...Setting) {
 
 // Counts describes the driver calls of some work.
 type Counts struct {
-	Synchronizations int            // waits of the host for the GPU
-	Launches         map[string]int // by kernel, without cuBLASLt's matmuls
+	Synchronizations  int // waits of the host for the GPU
+	FailedAllocations int
+	Launches          map[string]int // by kernel, without cuBLASLt's matmuls
 }
 
 // Count runs work on the emulated GPU and counts its driver calls. It skips the test on a real GPU.
@@ -108,9 +118,12 @@ func Count(t testing.TB, work func()) Counts {
 	require.NoError(t, err, "the work did not use the GPU")
 	counts := Counts{Launches: map[string]int{}}
 	for event := range strings.FieldsSeq(string(trace)) {
-		if event == "synchronize" {
+		switch event {
+		case "synchronize":
 			counts.Synchronizations++
-		} else {
+		case "out_of_memory":
+			counts.FailedAllocations++
+		default:
 			counts.Launches[event]++
 		}
 	}

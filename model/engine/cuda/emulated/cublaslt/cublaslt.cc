@@ -99,6 +99,7 @@ Order order_of(uint64_t id, uint64_t columns) {
 } // namespace
 
 API Status cublasLtCreate(void **handle) {
+	if (fault("no handle")) return alloc_failed;
 	*handle = malloc(1);
 	return success;
 }
@@ -108,7 +109,10 @@ API Status cublasLtDestroy(void *handle) {
 }
 API const char *cublasLtGetStatusString(Status s) { return s == success ? "success" : "emulated cuBLASLt error"; }
 
-API size_t cublasLtGetVersion() { return 130002; }
+API size_t cublasLtGetVersion() {
+	const char *value = getenv("DPT_EMULATED_LT_VERSION");
+	return value ? atol(value) : 130002;
+}
 API size_t cublasLtGetCudartVersion() { return 13000; }
 
 API Status cublasLtMatmulDescCreate(Desc **d, int compute, int scale) {
@@ -221,6 +225,7 @@ API Status cublasLtMatmul(void *, const Desc *desc, const float *alpha, const vo
 	if (!takes(id, *la, *lb, *lc, *ld) || (id <= aligned_algorithms && !aligned)) return not_supported;
 
 	if (fault("out of memory")) return alloc_failed;
+	if (fault("crash")) d = nullptr;
 	if (fault("reject large") && ld->cols > 1500) return not_supported;
 	auto operand = [](const void *p, const Layout &l, bool transposed) {
 		return Operand{p, l.ld, l.type == bfloat16, transposed};

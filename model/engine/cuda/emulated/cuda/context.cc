@@ -24,6 +24,7 @@ API Result cuDevicePrimaryCtxRetain(Context **c, int device) {
 	if (!setting("MEMORY", 1)) return out_of_memory;
 	if (Result r = cuDeviceGetCount(&devices)) return r;
 	if (device < 0 || device >= devices) return invalid_device;
+	if (Result r = primary()[device].broken) return r; // As cuda.h says, only a new process recovers.
 	*c = &primary()[device];
 	(*c)->device = device;
 	(*c)->users++;
@@ -34,7 +35,6 @@ API Result cuDevicePrimaryCtxReset_v2(int device) {
 	Locked l(lock);
 	finish();
 	release_memory(primary()[device]);
-	primary()[device].broken = success;
 	return success;
 }
 

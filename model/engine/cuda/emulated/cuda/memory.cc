@@ -47,7 +47,7 @@ static bool fill_undefined(char *p, size_t n) {
 	static int pattern = -1;
 	if (n < pattern_size) {
 		if (mprotect(p, n, PROT_READ | PROT_WRITE)) return false;
-		memset(p, 0xff, n);
+		memset(p, setting("GARBAGE", 0xff), n);
 		return true;
 	}
 	if (pattern < 0) {
@@ -124,11 +124,23 @@ void release_memory(Context &c) {
 
 } // namespace emulated
 
+// injected_failure counts an allocation, and reports whether DPT_EMULATED_FAILING selects it.
+static bool injected_failure() {
+	static long selected, count;
+	long n = setting("FAILING", 0);
+	count = n == selected ? count + 1 : 1;
+	selected = n;
+	return n && (count == n || count == n + 1);
+}
+
 API Result cuMemAlloc_v2(DevicePointer *p, size_t n) {
 	Locked l(lock);
 	if (Result r = usable()) return r;
 	if (!n) return invalid_value;
-	if (current->used + n > (size_t)setting("MEMORY", 4l << 30)) return out_of_memory;
+	if (injected_failure() || current->used + n > (size_t)setting("MEMORY", 4l << 30)) {
+		trace("out_of_memory");
+		return out_of_memory;
+	}
 	char *first = reserve(pages_of(n));
 	if (!first || !fill_undefined(first, pages_of(n) - page)) return out_of_memory;
 	*p = (DevicePointer)(first + where(n));

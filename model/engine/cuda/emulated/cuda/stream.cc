@@ -3,7 +3,9 @@
 #include "fault.h"
 #include <cstdlib>
 #include <ctime>
+#include <cstdlib>
 #include <deque>
+#include <unistd.h>
 
 using namespace emulated;
 
@@ -68,6 +70,8 @@ API Result cuStreamSynchronize(Stream *s) {
 	Locked l(lock);
 	if (Result r = usable()) return r;
 	if (s && s->context != current) return invalid_handle;
+	const char *trigger = getenv("DPT_EMULATED_LOST");
+	if (trigger && !access(trigger, F_OK)) current->broken = launch_failed;
 	trace("synchronize");
 	return finish();
 }

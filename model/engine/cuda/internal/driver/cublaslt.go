@@ -37,6 +37,9 @@ func (d *Device) Lt() (*Lt, error) {
 	}
 
 	lt, err := d.newestLt(cublasLtNames(d.info.Driver)...)
+	if errors.Is(err, ErrOutOfMemory) {
+		return nil, err
+	}
 	if err != nil {
 		return nil, fmt.Errorf("%w (%w); install nvidia-cublas-cu12 with pip in an active virtual environment, or "+
 			"set DPT_LIBCUBLASLT to the library's path", ErrNoLt, err)

@@ -17,13 +17,15 @@ import (
 	"unsafe"
 
 	"gorgonia.org/cu"
+
+	"github.com/dptune/dpt/model/engine"
 )
 
 // Device is an open GPU. It is safe for concurrent use.
 //
 // Launches, copies and fills run asynchronously in call order. After one fails, later ones are
 // no-ops until Download or Synchronize returns and clears the error. An error that corrupts the
-// context persists until Close.
+// context persists, and matches fault.ErrGPULost.
 type Device struct {
 	device  cu.Device
 	info    Info
@@ -37,6 +39,8 @@ type Device struct {
 	kernels map[string]*kernel
 	last    string // the kernel launched last
 	err     error  // the first failure since the last Download or Synchronize
+	lost    error  // lost is the error that destroyed the context, if any.
+	usedLt  bool   // usedLt is set once cuBLASLt has launched a kernel.
 	closed  bool
 }
 
@@ -105,8 +109,8 @@ func Open(index int) (*Device, error) {
 		return nil, fmt.Errorf("describe GPU %d: %w", index, known(err))
 	}
 	if d.info.Major*10+d.info.Minor < 75 {
-		return nil, fmt.Errorf("GPU %d (%s) has compute capability %d.%d, want 7.5 or later: T4, RTX 20 or newer",
-			index, d.info.Name, d.info.Major, d.info.Minor)
+		return nil, fmt.Errorf("%w: GPU %d (%s) has compute capability %d.%d, want 7.5 or later: T4, RTX 20 or newer",
+			engine.ErrNoGPU, index, d.info.Name, d.info.Major, d.info.Minor)
 	}
 
 	d.context, err = d.device.RetainPrimaryCtx()

@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/engine/cuda/emulated"
 	"github.com/dptune/dpt/model/engine/cuda/kernels"
@@ -245,28 +246,34 @@ func TestSharedMemory(t *testing.T) {
 	assert.Equal(t, float32(2), got[0])
 }
 
-// An invalid memory access causes a sticky error until the GPU is reopened.
+// An invalid memory access causes a sticky error until the process ends, so the test has its own.
 func TestStickyError(t *testing.T) {
+	if os.Getenv("STICKY_ERROR") == "" {
+		t.Setenv("STICKY_ERROR", "1")
+		out, err := exec.Command(os.Args[0], "-test.run=^TestStickyError$").CombinedOutput()
+		require.NoError(t, err, string(out))
+		return
+	}
+
 	d := open(t, emulated.Setting{Name: emulated.Devices, Value: "1"})
 	p := alloc(t, d, 8)
 	launchCopy(d, p, 64, 1)
+	d.Fail(ErrOutOfMemory)
 
 	for range 2 {
 		_, err := download(d, p, 1)
 		require.ErrorContains(t, err, "CUDA error 700", "download")
 		assert.ErrorContains(t, err, `"copy"`, "download, want an illegal access in kernel copy")
 		assert.ErrorAs(t, err, new(*engine.DeviceError))
+		assert.ErrorIs(t, err, fault.ErrGPULost)
+		assert.NotErrorIs(t, err, ErrOutOfMemory, "a smaller pass cannot succeed")
 
 		assert.Same(t, err, d.Synchronize(), "the error must be sticky")
 	}
 
 	d.Close()
-	d = open(t)
-	p = alloc(t, d, 8)
-	upload(d, p, []float32{3})
-	got, err := download(d, p, 1)
-	require.NoError(t, err, "after reopening")
-	assert.Equal(t, float32(3), got[0], "after reopening")
+	_, err := Open(0)
+	assert.ErrorIs(t, err, fault.ErrGPULost, "after reopening")
 }
 
 func TestClose(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"reflect"
 
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/model/engine"
 )
 
@@ -26,10 +27,24 @@ func (r result) Error() string {
 	return fmt.Sprintf("CUDA error %d", int(r))
 }
 
-// Is maps CUDA_ERROR_OUT_OF_MEMORY to ErrOutOfMemory. Launches can also return it, because kernels
-// are loaded lazily.
+// Is classifies the result. Launches can also run out of memory, because kernels are loaded lazily.
 func (r result) Is(target error) bool {
-	return r == C.CUDA_ERROR_OUT_OF_MEMORY && target == ErrOutOfMemory
+	switch r {
+	case C.CUDA_ERROR_OUT_OF_MEMORY:
+		return target == ErrOutOfMemory
+	case C.CUDA_ERROR_NO_DEVICE, C.CUDA_ERROR_STUB_LIBRARY:
+		return target == engine.ErrNoGPU
+	// Of these, cuda.h says that the process must be terminated and relaunched.
+	case C.CUDA_ERROR_ILLEGAL_ADDRESS, C.CUDA_ERROR_LAUNCH_TIMEOUT, C.CUDA_ERROR_ASSERT,
+		C.CUDA_ERROR_HARDWARE_STACK_ERROR, C.CUDA_ERROR_ILLEGAL_INSTRUCTION, C.CUDA_ERROR_MISALIGNED_ADDRESS,
+		C.CUDA_ERROR_INVALID_ADDRESS_SPACE, C.CUDA_ERROR_INVALID_PC, C.CUDA_ERROR_LAUNCH_FAILED,
+		C.CUDA_ERROR_EXTERNAL_DEVICE:
+		return target == fault.ErrGPULost
+	// These are faults of the hardware, or of a container that has lost its devices.
+	case C.CUDA_ERROR_ECC_UNCORRECTABLE, C.CUDA_ERROR_NVLINK_UNCORRECTABLE, C.CUDA_ERROR_UNKNOWN:
+		return target == fault.ErrGPULost
+	}
+	return false
 }
 
 // check converts a CUresult to an error.

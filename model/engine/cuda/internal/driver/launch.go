@@ -14,6 +14,7 @@ import (
 
 	"gorgonia.org/cu"
 
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/model/engine"
 )
 
@@ -106,17 +107,32 @@ func (d *Device) Synchronize() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
-	if broken != nil && d.err == nil {
-		d.err = fmt.Errorf("the GPU failed: %w: the last kernel launched was %q; "+
-			"with CUDA_LAUNCH_BLOCKING=1 the error names the one that failed", broken, d.last)
+	if broken != nil && d.lost == nil {
+		d.lost = &engine.DeviceError{Err: d.lostError(broken)}
 	}
-	if d.err != nil && !errors.As(d.err, new(*engine.DeviceError)) {
-		d.err = &engine.DeviceError{Err: d.err}
+	if d.lost != nil {
+		d.err = d.lost
+		return d.lost
+	}
+	if d.err == nil {
+		return nil
 	}
 
-	err := d.err
-	if broken == nil {
-		d.err = nil
+	err := &engine.DeviceError{Err: d.err}
+	d.err = nil
+	return err
+}
+
+// lostError explains a failed synchronization. Kernels run asynchronously, so any earlier one may be
+// the cause. The caller must hold d.mu.
+func (d *Device) lostError(cause error) error {
+	err := fmt.Errorf("%w: %w: the last kernel launched was %q; with CUDA_LAUNCH_BLOCKING=1 the error names the one "+
+		"that failed", fault.ErrGPULost, cause, d.last)
+	if errors.Is(d.err, cause) { // The failed call has been recorded.
+		err = fmt.Errorf("%w: %w", fault.ErrGPULost, d.err)
+	}
+	if d.usedLt {
+		return fmt.Errorf("%w; if this repeats, set DPT_LIBCUBLASLT=none to rule out cuBLASLt", err)
 	}
 	return err
 }

@@ -15,25 +15,25 @@ struct lt {
 	LT_FUNCTIONS(FIELD)
 };
 
-static const char *start(lt *l, void *library) {
+static const char *start(lt *l, void *library, int *status) {
 #define FIND(result, name, parameters) \
 	if (!(*(void **)&l->name = dlsym(library, "cublasLt" #name))) \
 		return dlerror();
 	LT_FUNCTIONS(FIND)
 	int t = LT_OP_T;
-	int status = l->Create(&l->handle);
-	if (!status)
-		status = l->MatmulDescCreate(&l->plain, LT_COMPUTE_32F, LT_R_32F);
-	if (!status)
-		status = l->MatmulDescCreate(&l->transposed, LT_COMPUTE_32F, LT_R_32F);
-	if (!status)
-		status = l->MatmulDescSetAttribute(l->transposed, LT_DESC_TRANSA, &t, sizeof t);
-	return status ? l->GetStatusString(status) : NULL;
+	*status = l->Create(&l->handle);
+	if (!*status)
+		*status = l->MatmulDescCreate(&l->plain, LT_COMPUTE_32F, LT_R_32F);
+	if (!*status)
+		*status = l->MatmulDescCreate(&l->transposed, LT_COMPUTE_32F, LT_R_32F);
+	if (!*status)
+		*status = l->MatmulDescSetAttribute(l->transposed, LT_DESC_TRANSA, &t, sizeof t);
+	return *status ? l->GetStatusString(*status) : NULL;
 }
 
-lt *lt_open(gpu *c, void *library, char *reason, size_t size) {
+lt *lt_open(gpu *c, void *library, int *status, char *reason, size_t size) {
 	lt *l = calloc(1, sizeof *l);
-	const char *failure = !l ? "no memory" : cuCtxSetCurrent(c->context) ? "no context" : start(l, library);
+	const char *failure = !l ? "no memory" : cuCtxSetCurrent(c->context) ? "no context" : start(l, library, status);
 	if (!failure)
 		return l;
 	snprintf(reason, size, "%s", failure);

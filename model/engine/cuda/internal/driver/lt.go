@@ -51,8 +51,12 @@ func (d *Device) startLt(libraries []ltLibrary) (*Lt, error) {
 			continue
 		}
 		var reason [512]C.char
-		if lt := C.lt_open(&d.gpu, l.handle, &reason[0], C.size_t(len(reason))); lt != nil {
+		var status C.int
+		if lt := C.lt_open(&d.gpu, l.handle, &status, &reason[0], C.size_t(len(reason))); lt != nil {
 			return &Lt{d: d, lt: lt, version: version}, nil
+		}
+		if status == C.LT_ALLOC_FAILED {
+			return nil, fmt.Errorf("start %s on %s: %w", l.name, d.info.Name, ErrOutOfMemory)
 		}
 		first = cmp.Or(first, fmt.Errorf("start %s on %s: %s", l.name, d.info.Name, C.GoString(&reason[0])))
 	}
@@ -114,6 +118,7 @@ func (l *Lt) Multiply(p LtMatmul, a *LtAlgorithm, y, x, w Pointer) error {
 		return nil
 	}
 
+	l.d.usedLt = true
 	c := p.c()
 	status := C.lt_multiply(&l.d.gpu, l.lt, &c, (*C.lt_algorithm)(unsafe.Pointer(a)),
 		C.uint64_t(y), C.uint64_t(x), C.uint64_t(w))

@@ -19,8 +19,9 @@ typedef struct {
 	int accumulate;  // y += x·w
 } lt_matmul;
 
-// lt_open creates a handle. On failure it returns NULL and writes the reason.
-lt *lt_open(gpu *c, void *library, char *reason, size_t size);
+// lt_open creates a handle. On failure it returns NULL and writes the reason, and cuBLASLt's status if
+// there is one.
+lt *lt_open(gpu *c, void *library, int *status, char *reason, size_t size);
 void lt_close(gpu *c, lt *l);
 
 // lt_set_workspace gives all later matmuls device memory that is aligned to 256 bytes.
