@@ -181,7 +181,7 @@ func load(ckpt *checkpoint.Model, opt Options) (*Backbone, error) {
 	var digest [32]byte
 	var digestErr error
 	var wg sync.WaitGroup
-	wg.Go(func() { digest, digestErr = ckpt.Digest(arch.Canonical()) })
+	wg.Go(func() { digest, digestErr = digestOf(ckpt, arch) })
 	b, err := newBackbone(ckpt.Name(), arch, ckpt, opt)
 	wg.Wait()
 	if err != nil {

@@ -110,7 +110,12 @@ func Digest(ckpt *checkpoint.Model) ([32]byte, error) {
 	if err != nil {
 		return [32]byte{}, fmt.Errorf("digest of model %s: %w", ckpt.Name(), err)
 	}
-	return ckpt.Digest(arch.Canonical())
+	return digestOf(ckpt, arch)
+}
+
+func digestOf(ckpt *checkpoint.Model, arch nn.Architecture) ([32]byte, error) {
+	digest, err := ckpt.Digest(arch.Canonical())
+	return arch.Info().FinishDigest(digest), err
 }
 
 // ForPEFT returns an adapter that fits the checkpoint, with what [adapter.ExportPEFT] needs from

@@ -11,6 +11,7 @@ import (
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/hub"
+	"github.com/dptune/dpt/model/nn"
 	"github.com/dptune/dpt/model/objective"
 	"github.com/dptune/dpt/model/pretrained"
 )
@@ -102,7 +103,7 @@ func (j *Job) exportModel(e Export, metadata map[string]string) error {
 	if e.Final {
 		dir = filepath.Join(e.Dir, finalModelDir)
 	}
-	if err := checkpoint.WriteModel(dir, j.ModelConfig, tensors, j.modelFiles()); err != nil {
+	if err := checkpoint.WriteModel(dir, nn.WithoutConstraints(j.ModelConfig), tensors, j.modelFiles()); err != nil {
 		return err
 	}
 

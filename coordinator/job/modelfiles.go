@@ -10,6 +10,7 @@ import (
 	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/redact"
 	"github.com/dptune/dpt/model/export"
+	"github.com/dptune/dpt/model/nn"
 	"github.com/dptune/dpt/model/tiny"
 )
 
@@ -93,7 +94,7 @@ func (l *loader) chosenTokenizerDir() (fs.FS, error) {
 func (j *Job) modelFiles() map[string][]byte {
 	files := maps.Clone(j.tokenizerFiles)
 	if data, ok := j.ExportedFiles[generationFile]; ok {
-		files[generationFile] = data
+		files[generationFile] = nn.WithoutConstraints(data)
 	}
 	return files
 }

@@ -2,6 +2,7 @@ package adapter
 
 import (
 	"cmp"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"slices"
@@ -78,6 +79,18 @@ type Base struct {
 	Layers, Heads  int    // Layers counts those that the source passes through.
 	TaskType       string // TaskType is PEFT's task_type for generation.
 	TokenizerClass string // TokenizerClass is the default in Transformers, or empty for the generic class.
+
+	// GenerationStart is the decoder's first token in generation, or nil if it is that of training.
+	GenerationStart *int32
+}
+
+// FinishDigest returns the model's digest, given that of its architecture and weights. Workers share
+// a job and reuse a model by this digest, so it must cover everything that changes their output.
+func (b Base) FinishDigest(digest [32]byte) [32]byte {
+	if b.GenerationStart == nil {
+		return digest
+	}
+	return sha256.Sum256(fmt.Appendf(nil, "%x generation start %d", digest, *b.GenerationStart))
 }
 
 // Config describes an adapter. Together with the model, it determines the flat parameters: first

@@ -149,7 +149,7 @@ func (file File) Check(m Model, logger *slog.Logger) error {
 
 	trained := file.Metadata["model_digest"]
 	c := file.config
-	if trained != "" && trained != hex.EncodeToString(m.Digest[:]) {
+	if trained != "" && !m.hasDigest(trained) {
 		return fmt.Errorf("it was trained on another model than %s; load %s",
 			m.Name, cmp.Or(file.Metadata["base_model"], "the model with digest "+trained))
 	}
@@ -294,4 +294,14 @@ func (o Options) WithLoRAOf(l *LoRA, base Base, decoder bool) Options {
 
 	o.LoRATargets = cmp.Or(o.LoRATargets, strings.Join(names, ","))
 	return o
+}
+
+// hasDigest reports whether an adapter's hexadecimal digest is the model's. Before version 0.7, it
+// covered only the architecture and the weights.
+func (m Model) hasDigest(recorded string) bool {
+	digest, err := hex.DecodeString(recorded)
+	if err != nil || len(digest) != len(m.Digest) {
+		return false
+	}
+	return [32]byte(digest) == m.Digest || m.FinishDigest([32]byte(digest)) == m.Digest
 }

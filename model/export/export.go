@@ -73,10 +73,10 @@ func Transformers(dir string, lora *adapter.LoRA, ckpt *checkpoint.Model, files 
 
 	extra := maps.Clone(files)
 	if data := ckpt.File("generation_config.json"); data != nil {
-		extra["generation_config.json"] = data
+		extra["generation_config.json"] = nn.WithoutConstraints(data)
 	}
 
-	config, err := Float32Config(ckpt.Config())
+	config, err := Float32Config(nn.WithoutConstraints(ckpt.Config()))
 	if err != nil {
 		return err
 	}

@@ -61,7 +61,8 @@ type Info struct {
 	Pooling    Pooling
 	EOS        []int32 // generation stops at any of these tokens
 	StartToken int32   // the first input of a separate decoder during generation
-	// Constraints holds those of the checkpoint, which apply unless a query overrides them.
+	// Constraints holds those of the checkpoint. They are not in the model's digest, so a Model
+	// applies only those of a query. Otherwise a cached model could change a job's scores.
 	Constraints Constraints
 	// PromptKV is the number of key and value gradients that a PromptAccumulator keeps for each shared
 	// row and micro-batch, if it keeps them for all layers.

@@ -51,9 +51,9 @@ func (c Constraints) Check() error {
 		notNegative("no_repeat_ngram_size", c.NoRepeatNGramSize))
 }
 
-// or returns c with the defaults in place of its nil fields. The two minimum lengths count as one
+// Or returns c with the defaults in place of its nil fields. The two minimum lengths count as one
 // setting, because a default MinNewTokens would otherwise override a chosen MinLength.
-func (c Constraints) or(defaults Constraints) Constraints {
+func (c Constraints) Or(defaults Constraints) Constraints {
 	if c.MinLength == nil && c.MinNewTokens == nil {
 		c.MinLength = defaults.MinLength
 		c.MinNewTokens = defaults.MinNewTokens

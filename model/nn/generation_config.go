@@ -47,3 +47,20 @@ func ParseGeneration(settings map[string]json.RawMessage) (Constraints, error) {
 	}
 	return c, c.Check()
 }
+
+// WithoutConstraints returns a config.json or a generation_config.json without the settings of
+// [Constraints]. A trained copy of a model must not inherit them, because its scores ignored them.
+// Any other data is returned as it is.
+func WithoutConstraints(data []byte) []byte {
+	var c Constraints
+	var settings map[string]json.RawMessage
+	if json.Unmarshal(data, &c) != nil || json.Unmarshal(data, &settings) != nil || !c.active() {
+		return data
+	}
+
+	for _, name := range []string{"min_length", "min_new_tokens", "no_repeat_ngram_size", "repetition_penalty"} {
+		delete(settings, name)
+	}
+	data, _ = json.MarshalIndent(settings, "", "  ") // The values have just been parsed.
+	return append(data, '\n')
+}

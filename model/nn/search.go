@@ -22,7 +22,7 @@ type Search struct {
 	TopP        float64 // top_p, for nucleus sampling
 	Seed        uint64  // seeds a separate generator for each query
 
-	Constraints // A nil field takes the value of Info.Constraints.
+	Constraints
 }
 
 // DefaultSearch is Transformers' GenerationConfig().
@@ -74,16 +74,11 @@ type hypothesis struct {
 
 // searchOf returns the settings with which a query is decoded, or nil if every token is simply the
 // one with the highest logit, which the engine finds without copying the logits to the host.
-func (c *Info) searchOf(q Query) *Search {
-	search := DefaultSearch()
-	if q.Search != nil {
-		search = *q.Search
-	}
-	search.Constraints = search.Constraints.or(c.Constraints)
-	if q.MaxNew == 0 || search.isGreedy() && !search.Constraints.active() {
+func searchOf(q Query) *Search {
+	if q.MaxNew == 0 || q.Search == nil || q.Search.isGreedy() && !q.Search.Constraints.active() {
 		return nil
 	}
-	return &search
+	return q.Search
 }
 
 func (s *Search) isGreedy() bool { return !s.Sample && s.Beams == 1 }

@@ -39,7 +39,7 @@ type Sequence struct {
 func (m *Model) newSequence(q Query) *Sequence {
 	c := len(q.Adapter.Prompt) / m.info.Dim
 	windows := newWindowedSource(q.Source)
-	q.Search = m.info.searchOf(q)
+	q.Search = searchOf(q)
 	var plan SequencePlan
 	if q.Adapter.Head != nil {
 		q.Targets = nil

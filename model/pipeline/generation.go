@@ -20,8 +20,8 @@ type GenerationConfig struct {
 	TopP          *float64       `json:"top_p"`
 	Seed          *uint64        `json:"seed"` // nil picks a random seed; samples differ from PyTorch's
 
-	// These default to the values in the model's generation_config.json. MinLength counts the
-	// decoder's start token or, for a decoder-only model, the input.
+	// In [Pipeline.Predict] without an adapter, these default to the model's generation_config.json.
+	// MinLength counts the decoder's start token or, for a decoder-only model, the input.
 	MinLength         *int     `json:"min_length"`
 	NoRepeatNGramSize *int     `json:"no_repeat_ngram_size"`
 	RepetitionPenalty *float64 `json:"repetition_penalty"`
@@ -43,8 +43,8 @@ func (e *EarlyStopping) UnmarshalJSON(data []byte) error {
 	return json.Unmarshal(data, (*string)(e))
 }
 
-// Search validates the settings and returns them with defaults applied, or nil for greedy decoding
-// with the model's own constraints. A setting that would have no effect is an error.
+// Search validates the settings and returns them with defaults applied, or nil for greedy decoding.
+// A setting that would have no effect is an error.
 func (s GenerationConfig) Search() (*model.Search, error) {
 	search := model.DefaultSearch()
 	set(&search.Beams, s.NumBeams)

@@ -15,6 +15,7 @@ import (
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/hub"
+	"github.com/dptune/dpt/model/nn"
 	"github.com/dptune/dpt/model/objective"
 	"github.com/dptune/dpt/model/tiny"
 )
@@ -79,12 +80,13 @@ func (l Lengths) orDefaults() Lengths {
 // Pipeline combines a model, its tokenizer and an optional adapter. It is not safe for
 // concurrent use; package serving batches concurrent requests.
 type Pipeline struct {
-	backbone *model.Backbone
-	pre      Preprocessor
-	adapter  adapter.File
-	schema   *Schema
-	logger   *slog.Logger
-	canceled func() error // the Err method of the current call's context, or nil
+	backbone    *model.Backbone
+	pre         Preprocessor
+	adapter     adapter.File
+	schema      *Schema
+	logger      *slog.Logger
+	constraints nn.Constraints // constraints are those of the checkpoint.
+	canceled    func() error   // the Err method of the current call's context, or nil
 }
 
 // Open loads the model, tokenizer and adapter, and checks that they are compatible. Canceling ctx
@@ -141,6 +143,7 @@ func Open(ctx context.Context, cfg Config) (*Pipeline, error) {
 	if err != nil {
 		return nil, err
 	}
+	p.constraints = p.backbone.Architecture().Info().Constraints
 	err = p.pre.setModel(p.backbone, cfg.Model)
 	if err == nil && cfg.Adapter != "" {
 		err = p.SetAdapter(cfg.Adapter, file)
@@ -329,7 +332,8 @@ func (p *Pipeline) Predict(ctx context.Context, inputs ...*Input) ([]Prediction,
 			}
 			q := in.Query(nil)
 			queries[i] = model.Query{
-				Adapter: p.adapter.Weights(), Source: q.Source, Targets: q.Targets, MaxNew: q.MaxNew, Search: q.Search,
+				Adapter: p.adapter.Weights(), Source: q.Source, Targets: q.Targets, MaxNew: q.MaxNew,
+				Search: p.withModelConstraints(q.Search),
 			}
 		}
 
@@ -348,6 +352,19 @@ func (p *Pipeline) Predict(ctx context.Context, inputs ...*Input) ([]Prediction,
 
 	p.warnTruncated(truncated, truncatedOutputs, len(inputs))
 	return predictions, nil
+}
+
+// withModelConstraints makes a model without an adapter predict as in Transformers. An adapter has a
+// task of its own: a summarizer's minimum length, for example, would forbid every one-word target.
+func (p *Pipeline) withModelConstraints(chosen *model.Search) *model.Search {
+	if hasAdapter := p.adapter.Dim > 0; hasAdapter {
+		return chosen
+	}
+
+	search := model.DefaultSearch()
+	set(&search, chosen)
+	search.Constraints = search.Constraints.Or(p.constraints)
+	return &search
 }
 
 // interruptOn makes the backbone poll ctx until the returned function is called.
@@ -377,7 +394,8 @@ type Evaluation struct {
 }
 
 // Evaluate computes the task's metrics on a split. Its predictions equal those of Predict and, with
-// greedy decoding, of validation during training. Cancellation takes effect between layers.
+// greedy decoding, of validation during training. Like that, it ignores the constraints of a model's
+// generation_config.json even without an adapter. Cancellation takes effect between layers.
 func (p *Pipeline) Evaluate(ctx context.Context, split *dataset.Split) (e Evaluation, err error) {
 	kind, err := p.objectiveFor(split.Task)
 	if err != nil {

@@ -547,6 +547,8 @@ class DptForSeq2SeqLM(DptPreTrainedModel):
         base.generation_config.max_length = config.max_target_length + 1  # This includes the start token.
         base.generation_config.num_beams = 1
         base.generation_config.do_sample = False
+        # The model's own constraints could forbid the adapter's targets, so training ignored them too.
+        base.generation_config.update(min_length=0, min_new_tokens=None, no_repeat_ngram_size=0, repetition_penalty=1.0)
         base.config.task_specific_params = None  # Pipelines would add the prefixes of T5's own tasks.
         base.config.num_layers = base.config.num_decoder_layers  # Transformers sizes the cache by the former.
         return base
@@ -558,7 +560,6 @@ class DptForSeq2SeqLM(DptPreTrainedModel):
         for target in targets:
             output = model.generate(
                 **inputs, prefix_allowed_tokens_fn=lambda _, ids: [target[len(ids) - 1]], max_length=len(target) + 1,
-                min_length=0, min_new_tokens=None, no_repeat_ngram_size=0,  # The model's own could forbid the target.
                 output_logits=True, return_dict_in_generate=True)
             losses.append(functional.cross_entropy(torch.cat(output.logits), output.sequences[0, 1:], reduction="sum"))
         return torch.stack(losses)

@@ -48,6 +48,9 @@ func (c Config) Info() nn.Info {
 		DefaultTargets: []string{"q", "v"}, TaskType: "SEQ_2_SEQ_LM",
 		Generates: !c.EncoderOnly, TokenizerClass: "T5Tokenizer",
 	}
+	if c.generationStart() != c.DecoderStartToken {
+		base.GenerationStart = c.GenerationStartToken
+	}
 
 	for _, p := range c.Parameters(true) {
 		name := strings.TrimSuffix(p.Name, ".weight")

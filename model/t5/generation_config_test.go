@@ -61,7 +61,7 @@ func TestGenerationStartToken(t *testing.T) {
 	assert.Equal(t, wantLoss, loss)
 }
 
-// Evaluation during training has no search settings, so it must apply the checkpoint's by itself.
+// A checkpoint's constraints are not in its digest, so they must not change what a worker computes.
 func TestCheckpointConstraints(t *testing.T) {
 	const limit = 8
 	source := []int32{4, 1}
@@ -85,8 +85,8 @@ func TestCheckpointConstraints(t *testing.T) {
 	evaluated, err := newModel[float32](t, c, randomWeights{}, Options{}).
 		Evaluate(adapter.Weights{}, []nn.Pair{{Source: source}}, limit, make([]float64, 1))
 	require.NoError(t, err)
-	assert.Equal(t, constrained, evaluated[0])
-	assert.Equal(t, free, generate(c, nn.Constraints{NoRepeatNGramSize: new(0), MinLength: new(0)}), "overridden")
+	assert.Equal(t, free, evaluated[0])
+	assert.Equal(t, constrained, generate(c, c.Constraints))
 }
 
 func TestConstraintsOfAnOlderCheckpoint(t *testing.T) {

@@ -16,10 +16,16 @@ type generationFlags struct {
 	penalty       float64
 }
 
-// bind adds the flags. If listsLabels is set, --top-k also limits the labels that are printed.
-func (f *generationFlags) bind(cmd *cli.Command, listsLabels bool) {
+// bind adds the flags. If predicts is set, --top-k also limits the labels that are printed, and a base
+// model applies its own constraints.
+func (f *generationFlags) bind(cmd *cli.Command, predicts bool) {
 	f.Search = model.DefaultSearch()
 	f.earlyStopping = f.EarlyStopping
+	orTheModels := ""
+	if predicts {
+		orTheModels = ", or the model's without RUN"
+	}
+
 	g := cmd.Group("Text generation (as in Transformers)")
 	g.Int(&f.Beams, "num-beams", "use beam search with `N` beams; 1 is greedy decoding", cli.AtLeast(1))
 	g.Float(&f.LengthPenalty, "length-penalty", "set the beam search length penalty; positive values favor "+
@@ -27,14 +33,14 @@ func (f *generationFlags) bind(cmd *cli.Command, listsLabels bool) {
 	g.Choice(&f.earlyStopping, "early-stopping", "stop beam search once --num-beams hypotheses are finished",
 		"false", "true", "never")
 	g.Int(&f.minLength, "min-length", "generate until the sequence has at least `N` tokens, counting the decoder's "+
-		"start token or a decoder-only model's input", cli.AtLeast(0)).DefaultText("the model's, or 0")
+		"start token or a decoder-only model's input", cli.AtLeast(0)).DefaultText("0" + orTheModels)
 	g.Int(&f.ngramSize, "no-repeat-ngram-size", "never repeat a sequence of `N` tokens; 0 allows all repetition",
-		cli.AtLeast(0)).DefaultText("the model's, or 0")
+		cli.AtLeast(0)).DefaultText("0" + orTheModels)
 	g.Float(&f.penalty, "repetition-penalty", "penalize tokens that have occurred by this factor; 1 is no penalty",
-		cli.MoreThan(0.0)).DefaultText("the model's, or 1")
+		cli.MoreThan(0.0)).DefaultText("1" + orTheModels)
 	g.Bool(&f.Sample, "do-sample", "sample tokens instead of decoding greedily")
 	g.Float(&f.Temperature, "temperature", "set the sampling temperature", cli.MoreThan(0.0))
-	if listsLabels {
+	if predicts {
 		g.Int(&f.TopK, "top-k", "print the `N` most probable labels, or sample from that many tokens; 0 means all",
 			cli.AtLeast(0)).DefaultText("5 labels on a terminal, all in JSON, 50 tokens")
 	} else {

@@ -123,7 +123,9 @@ def tiny_cases(work):
         yield Case(model, "layers", "text", short)
     yield Case(TESTDATA / "v11", "layers", "sentinels", short)
     edits = {"generation_config.json": {"min_length": 6, "no_repeat_ngram_size": 1}}
-    yield Case(variant(work, "constrained", TESTDATA / "v10", edits), "layers", "text", short)
+    constrained = variant(work, "constrained", TESTDATA / "v10", edits)
+    for method in "layers", "lora":
+        yield Case(constrained, method, "text", short)
     edits = {"tokenizer_config.json": {"clean_up_tokenization_spaces": True}}
     yield Case(variant(work, "cleaning", HERE.parents[3] / "model/tiny/data", edits), "layers", "text", short)
 
