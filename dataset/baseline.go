@@ -94,12 +94,12 @@ func (s *Split) guesses() (guesses []guess) {
 	return append(guesses, guess{CopiedInput, s.inputs()})
 }
 
-// frequentTarget returns the most frequent target, or the first one to reach that count.
+// frequentTarget returns the most frequent target, or the least of those in a tie.
 func (s *Split) frequentTarget() (target string) {
 	counts := map[string]int{}
 	for _, e := range s.Eval {
 		counts[e.Target]++
-		if counts[e.Target] > counts[target] {
+		if cmp.Or(counts[e.Target]-counts[target], cmp.Compare(target, e.Target)) > 0 {
 			target = e.Target
 		}
 	}

@@ -42,8 +42,8 @@ type Example struct {
 	// Unseen holds the labels of an evaluation example that the task lacks. No prediction is correct
 	// for such an example, and it has no loss.
 	Unseen []string
-	// Answers holds the references of a free-text task, which in Split.Eval come from all rows with
-	// this input. ReCoRD's are deduplicated and sorted. It is nil for classification tasks and WSC.
+	// Answers holds the references of a free-text task. ReCoRD's are deduplicated and sorted.
+	// It is nil for classification tasks and WSC.
 	Answers []string
 	// Group identifies the question of a MultiRC answer. It is empty for other tasks.
 	Group string

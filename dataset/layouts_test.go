@@ -20,15 +20,14 @@ func TestRowsWithOneInputAreReferences(t *testing.T) {
 	s, err := loadFile(t, freeTextConfig, "val.csv", "x,y\na,1\nb,2\na,3\na,1\nA,4\n")
 	require.NoError(t, err)
 
-	require.Len(t, s.Eval, 3)
-	assert.Equal(t, []string{"1", "3"}, s.Eval[0].Answers)
-	assert.Equal(t, 2, s.MergedRows)
+	require.Len(t, s.Eval, 5, "the loss counts every row")
+	assert.Equal(t, 2, s.MergedRows())
 	assert.Len(t, s.Train, 5, "training keeps every row")
 	assert.Equal(t, []string{"1"}, s.Train[0].Answers)
 
-	metrics, err := s.Score([]string{"3", "2", "4"})
+	metrics, err := s.Score([]string{"3", "2", "3", "3", "wrong"})
 	require.NoError(t, err)
-	assert.Equal(t, Metric{"exact_match", 100}, metrics[0])
+	assert.InDelta(t, 200.0/3, metrics[0].Value, 1e-9, "two of three inputs")
 }
 
 func TestOnlyScoredTextHasReferences(t *testing.T) {
@@ -38,7 +37,7 @@ func TestOnlyScoredTextHasReferences(t *testing.T) {
 	} {
 		s, err := loadFile(t, freeTextConfig+config, "val.csv", "x,y\na,1\na,2\n")
 		require.NoError(t, err, name)
-		assert.Len(t, s.Eval, 2, name)
+		assert.Zero(t, s.MergedRows(), name)
 	}
 
 	unlabeled := mustLoadLines(t, Pairs, "test", DPT, `{"source": "a"}`, `{"source": "a"}`)

@@ -33,7 +33,7 @@ func TestPublishedDataSets(t *testing.T) {
 		for _, split := range []string{"train", "val", "test"} {
 			s, err := Load(fsys, must(NewTask(d)), split, "")
 			require.NoError(t, err, c.dir)
-			sizes = append(sizes, len(s.Eval)+s.MergedRows)
+			sizes = append(sizes, len(s.Eval))
 			if split == "val" && d.Holdout {
 				sizes = []int{sizes[0] + sizes[1]}
 			}

@@ -24,6 +24,7 @@ func (s *Split) Score(predictions []string) (Metrics, error) {
 		return nil, fmt.Errorf("cannot score %s %s: it has no examples", s.Task.Name(), s.Name)
 	}
 
+	s, predictions = s.mergeReferences(predictions)
 	metrics := s.Task.spec.metrics
 	m := make(Metrics, len(metrics))
 	for i, one := range metrics {

@@ -34,11 +34,8 @@ type Split struct {
 	// Train holds the training examples. ReCoRD has one per answer, and WSC has only its positive
 	// rows. It is empty if the split is unlabeled.
 	Train []Example
-	// Eval holds the examples to predict. ReCoRD has one per query, and a labeled split of free text
-	// has one per distinct input.
+	// Eval holds the examples to predict. ReCoRD has one per query.
 	Eval []Example
-	// MergedRows counts the rows that repeat an input of free text, and so only add a reference.
-	MergedRows int
 	// Labeled reports whether the rows have answers. Only a test split may lack them.
 	Labeled bool
 	// Skipped counts the rows that are not examples.
@@ -67,9 +64,9 @@ func (s *Split) Warn(overlap int, findings *Findings, log *slog.Logger) {
 	total := len(s.Eval)
 	log = log.With(TaskAttr(s.Task.Name()), "split", s.Name)
 	s.Skipped.Warn(total, findings, log)
-	if s.MergedRows > 0 {
+	if merged := s.MergedRows(); merged > 0 {
 		log.Info("rows with the same input are scored as one example with several references",
-			"merged_rows", s.MergedRows)
+			"merged_rows", merged)
 	}
 
 	empty := 0
@@ -369,7 +366,6 @@ func (r *splitReader) finish(shown string) (*Split, error) {
 		Digest: r.digest(),
 	}
 	split.unlabelBlankTest()
-	split.mergeReferences()
 	return split, nil
 }
 

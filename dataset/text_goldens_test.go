@@ -2,6 +2,7 @@ package dataset
 
 import (
 	"encoding/json"
+	"fmt"
 	"maps"
 	"os"
 	"slices"
@@ -87,6 +88,9 @@ source = "{a}"
 answer = "b"
 metrics = ["`+strings.Join(names, `", "`)+"\"]\n"+labels)
 
+	for i := range examples {
+		examples[i].Source = fmt.Sprint(i) // Rows with the same input would be scored as one.
+	}
 	s := &Split{Task: task, Name: "test", Template: DPT, Labeled: true, Eval: examples}
 	got, err := s.Score(predictions)
 	require.NoErrorf(t, err, "want 1000 with %v", names)

@@ -81,6 +81,9 @@ func (m *Model) Evaluate(w adapter.Weights, pairs []Pair, maxNew int, losses []f
 		} else if len(p.Target) > 0 {
 			q.Targets = [][]int32{p.Target}
 		}
+		if repeatsSource(pairs, i) {
+			q.MaxNew = 0
+		}
 		all[i] = m.newSequence(q)
 		if len(p.Choices) > 0 {
 			best[i] = all[i].rank(p)
@@ -100,10 +103,18 @@ func (m *Model) Evaluate(w adapter.Weights, pairs []Pair, maxNew int, losses []f
 		out[i] = q.Output
 		if best[i] != nil {
 			out[i] = best[i]()
+		} else if repeatsSource(pairs, i) {
+			out[i] = slices.Clone(out[i-1])
 		}
 	}
 
 	return out, nil
+}
+
+// repeatsSource reports whether pair i would generate the text of its predecessor again, as when a
+// data set has one row for each reference.
+func repeatsSource(pairs []Pair, i int) bool {
+	return i > 0 && len(pairs[i-1].Choices) == 0 && slices.Equal(pairs[i].Source, pairs[i-1].Source)
 }
 
 // rank makes the sequence score p.Target first, and then find the most probable choice, which the

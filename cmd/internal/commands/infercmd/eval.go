@@ -323,7 +323,7 @@ func reportLine(result pipeline.Evaluation, split evalSplit, report *dataset.Rep
 		*dataset.Report
 	}{
 		loss, split.baseline, split.Task.Name(), split.Name, string(split.Template), len(split.Eval), result.Truncated,
-		result.AtLimit, split.MergedRows, unseen, split.Skipped.Unlabeled, split.overlap, report,
+		result.AtLimit, split.MergedRows(), unseen, split.Skipped.Unlabeled, split.overlap, report,
 	})
 	if err != nil { // JSON has no NaN
 		return nil, fmt.Errorf("loss %v, want a finite number", loss)
