@@ -374,37 +374,3 @@ func (s *Split) Overlap(t *Training) (n int) {
 	}
 	return n
 }
-
-// Sample returns a split with a fixed random subset of n evaluation examples, in file order, and
-// their indices in s.Eval. Groups stay whole, which may add a few examples. If n is not positive,
-// it returns all examples.
-func (s *Split) Sample(n int) (sample *Split, indices []int) {
-	chosen := make([]bool, len(s.Eval))
-	groups := map[string][]int{}
-	for i, e := range s.Eval {
-		if e.Group != "" {
-			groups[e.Group] = append(groups[e.Group], i)
-		}
-	}
-
-	for _, i := range prng.New("dpt/dataset/sample/v1", 0).Perm(len(s.Eval)) {
-		if n > 0 && len(indices) >= n {
-			break
-		}
-		for _, member := range append([]int{i}, groups[s.Eval[i].Group]...) {
-			if !chosen[member] {
-				chosen[member] = true
-				indices = append(indices, member)
-			}
-		}
-	}
-
-	slices.Sort(indices)
-	sample = new(*s)
-	sample.Eval = nil
-	for _, i := range indices {
-		sample.Eval = append(sample.Eval, s.Eval[i])
-	}
-
-	return sample, indices
-}

@@ -1,0 +1,87 @@
+package dataset
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/dptune/dpt/dataset/internal/prng"
+)
+
+// Sample returns a split with a fixed random subset of n evaluation examples, in file order, and
+// their indices in s.Eval. If n is not positive, it returns all examples.
+//
+// The sample is stratified: it has every class if n allows that, and otherwise follows their
+// frequencies. Without a rare class, a model that never predicts it would have a perfect score.
+// Examples that are scored together stay together, which may add some: a MultiRC question keeps its
+// answers, and the rows with one input count as one.
+func (s *Split) Sample(n int) (sample *Split, indices []int) {
+	inputs := s.rowsByInput()
+	groups := map[string][]int{}
+	for i, rows := range inputs {
+		if group := s.Eval[rows[0]].Group; group != "" {
+			groups[group] = append(groups[group], i)
+		}
+	}
+
+	chosen := map[int]bool{}
+	for _, i := range s.stratifiedOrder(inputs) {
+		if n > 0 && len(chosen) >= n {
+			break
+		}
+		chosen[i] = true
+		for _, member := range groups[s.Eval[inputs[i][0]].Group] {
+			chosen[member] = true
+		}
+	}
+
+	for i := range chosen {
+		indices = append(indices, inputs[i]...)
+	}
+	slices.Sort(indices)
+
+	sample = new(*s)
+	sample.Eval = nil
+	for _, i := range indices {
+		sample.Eval = append(sample.Eval, s.Eval[i])
+	}
+	return sample, indices
+}
+
+// stratifiedOrder shuffles the indices of inputs. One of each class comes first, and the others of a
+// class are spread evenly, so that every prefix of the order is a stratified sample.
+func (s *Split) stratifiedOrder(inputs [][]int) []int {
+	classes := make([][]int, len(inputs))
+	sizes := map[int]float64{}
+	for i, rows := range inputs {
+		classes[i] = s.strataOf(s.Eval[rows[0]])
+		for _, class := range classes[i] {
+			sizes[class]++
+		}
+	}
+
+	order := prng.New("dpt/dataset/sample/v1", 0).Perm(len(inputs))
+	seen := map[int]float64{}
+	position := slices.Repeat([]float64{1}, len(inputs))
+	for _, i := range order {
+		for _, class := range classes[i] {
+			position[i] = min(position[i], seen[class]/sizes[class])
+			seen[class]++
+		}
+	}
+
+	slices.SortStableFunc(order, func(a, b int) int { return cmp.Compare(position[a], position[b]) })
+	return order
+}
+
+// strataOf returns the classes of an example, or -1 if it has none.
+func (s *Split) strataOf(e Example) (classes []int) {
+	if s.Task.MultiLabel() {
+		for _, class := range s.Task.Classes(s.Template, e) {
+			classes = append(classes, int(class))
+		}
+	}
+	if classes == nil {
+		return []int{e.Label}
+	}
+	return classes
+}

@@ -1,0 +1,37 @@
+package dataset
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+func TestSampleIsStratified(t *testing.T) {
+	rows := "x,y\n"
+	for label, count := range []int{800, 199, 1} {
+		for i := range count {
+			rows += fmt.Sprintf("%d,%c\n", i, 'a'+label)
+		}
+	}
+	split, err := loadFile(t, freeTextConfig+`labels = ["a", "b", "c"]`, "val.csv", rows)
+	require.NoError(t, err)
+
+	for n, want := range map[int][3]int{3: {1, 1, 1}, 101: {80, 20, 1}, 0: {800, 199, 1}} {
+		sample, _ := split.Sample(n)
+		var got [3]int
+		for _, e := range sample.Eval {
+			got[e.Label]++
+		}
+		assert.Equal(t, want, got, "a sample of %d", n)
+	}
+}
+
+func TestSampleKeepsAllReferences(t *testing.T) {
+	split, err := loadFile(t, freeTextConfig, "val.csv", "x,y\na,1\nb,2\na,3\nb,4\n")
+	require.NoError(t, err)
+	sample, _ := split.Sample(1)
+	assert.Len(t, sample.Eval, 2)
+	assert.Equal(t, 1, sample.MergedRows())
+}
