@@ -2,7 +2,6 @@ package nn
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -200,9 +199,8 @@ func (m *Model) complete(all []*Sequence) error {
 	}
 
 	for i, q := range all {
-		if nan, ok := errors.AsType[*NaNError](q.Err); ok {
-			nan.Source = i
-			return nan
+		if q.Err != nil {
+			return fmt.Errorf("source %d: %w", i, q.Err)
 		}
 	}
 

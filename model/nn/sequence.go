@@ -1,7 +1,6 @@
 package nn
 
 import (
-	"fmt"
 	"math/rand/v2"
 	"slices"
 
@@ -128,16 +127,6 @@ func (s *Sequence) LastToken(beam int) int32 {
 		return s.search.running[beam].ids[s.Position-1]
 	}
 	return s.Output[s.Position-1]
-}
-
-// NaNError reports NaN logits during generation.
-type NaNError struct {
-	Source int // index in Evaluate's pairs or Infer's queries
-	Token  int // index of the token, from 0
-}
-
-func (e *NaNError) Error() string {
-	return fmt.Sprintf("source %d: logits of new token %d are NaN", e.Source, e.Token)
 }
 
 // prefixesOf returns the prefix of each sequence.
