@@ -70,12 +70,13 @@ func Run(ctx context.Context, cfg Config) (*coordinator.Result, error) {
 	workerCtx, stopWorkers := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopWorkers()
 
+	progress := countProgress(&cfg.Observer)
 	addr := dial.LocalAddr(cfg.Listener.Addr())
 	startWorkers := sync.OnceFunc(func() {
 		for i := range cfg.Nodes {
 			running.Go(func() {
 				run := func() error { return cfg.RunWorker(workerCtx, i, addr) }
-				if err := supervise(workerCtx, run); err != nil {
+				if err := supervise(workerCtx, progress, cfg.Logger.With("worker", i), run); err != nil {
 					abort(fmt.Errorf("local worker %d: %w", i, err))
 				}
 			})

@@ -3,6 +3,9 @@ package launch
 import (
 	"context"
 	"errors"
+	"log/slog"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -14,6 +17,7 @@ import (
 
 func TestSupervise(t *testing.T) {
 	crash := errors.New("killed")
+	preempted := errors.New("killed after a step")
 	evicted := &worker.PermanentError{Err: errors.New("evicted")}
 	jobFailed := &worker.PermanentError{Err: errors.New("the job failed"), Aborted: true}
 
@@ -30,8 +34,8 @@ func TestSupervise(t *testing.T) {
 		{"the coordinator outlives the failure", 0, jobFailed, 45 * time.Second, 5, nil},
 		{"the worker is evicted", time.Second, evicted, time.Hour, 1, evicted},
 		{"the worker crashes at once", time.Second, crash, time.Hour, 3, crash},
-		{"the worker crashes now and then", time.Minute, crash, 5 * time.Minute, 5, nil},
-		{"the self-test fails after a slow load", time.Minute, ErrFaulty, time.Hour, 3, ErrFaulty},
+		{"the worker crashes now and then", time.Minute, preempted, 5 * time.Minute, 5, nil},
+		{"a slow load fills the memory", time.Minute, crash, time.Hour, 3, crash},
 		{"the worker fails as it is stopped", time.Minute, evicted, time.Second, 1, nil},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -39,13 +43,21 @@ func TestSupervise(t *testing.T) {
 			defer cancel()
 
 			runs := 0
-			err := supervise(ctx, func() error {
+			var progress atomic.Int64
+			var log strings.Builder
+			err := supervise(ctx, &progress, slog.New(slog.NewTextHandler(&log, nil)), func() error {
 				runs++
 				time.Sleep(c.uptime)
+				if c.err == preempted {
+					progress.Add(1)
+				}
 				return c.err
 			})
 			assert.ErrorIs(t, err, c.want, c.name)
 			assert.Equal(t, c.wantRuns, runs, c.name)
+			if c.err == crash || c.err == preempted {
+				assert.Equal(t, runs-1, strings.Count(log.String(), "restarting"), c.name)
+			}
 		})
 	}
 }

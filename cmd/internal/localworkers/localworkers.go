@@ -18,7 +18,6 @@ import (
 	"github.com/dptune/dpt/cmd/internal/flags/security"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/worker"
-	"github.com/dptune/dpt/worker/launch"
 )
 
 // stopGrace is the time between SIGTERM and SIGKILL.
@@ -65,7 +64,10 @@ func run(ctx context.Context, args, env []string, stderr io.Writer) error {
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	cmd.WaitDelay = stopGrace
 	if err := cmd.Run(); err != nil {
-		return errorOf(cmd.ProcessState.ExitCode(), fmt.Errorf("%w: %s", err, output.line()))
+		if line := output.line(); line != "" {
+			err = fmt.Errorf("%w: %s", err, line)
+		}
+		return errorOf(cmd.ProcessState.ExitCode(), err)
 	}
 	return nil
 }
@@ -73,11 +75,12 @@ func run(ctx context.Context, args, env []string, stderr io.Writer) error {
 // errorOf gives the failure of a subprocess the meaning of its exit code. A worker exits with
 // cli.ExitPermanent only if its coordinator has told it that the job cannot go on.
 func errorOf(code int, failure error) error {
+	const signaled = -1
 	switch code {
 	case cli.ExitPermanent:
 		return &worker.PermanentError{Err: failure, Aborted: true}
-	case cli.ExitFaulty:
-		return &cli.FaultyError{Err: fmt.Errorf("%w: %w", launch.ErrFaulty, failure)}
+	case signaled:
+		return &cli.FaultyError{Err: fmt.Errorf("%w; if memory ran out, use fewer workers or a smaller model", failure)}
 	default:
 		return &cli.FaultyError{Err: failure}
 	}

@@ -14,7 +14,6 @@ import (
 	"github.com/dptune/dpt/cmd/internal/flags/security"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/worker"
-	"github.com/dptune/dpt/worker/launch"
 )
 
 // As a worker subprocess, the test binary prints its arguments and fails.
@@ -58,11 +57,7 @@ func TestFailedJobIsNotACrash(t *testing.T) {
 	}
 }
 
-func TestOnlyAWorkerThatGivesUpIsFaulty(t *testing.T) {
-	assert.ErrorIs(t, errorOf(cli.ExitFaulty, assert.AnError), launch.ErrFaulty)
-
+func TestKilledWorkerMayLackMemory(t *testing.T) {
 	const killed = -1
-	for _, code := range []int{killed, cli.ExitFailed, cli.ExitUsage, cli.ExitPermanent} {
-		assert.NotErrorIs(t, errorOf(code, assert.AnError), launch.ErrFaulty, "exit code %d", code)
-	}
+	assert.ErrorContains(t, errorOf(killed, assert.AnError), "memory")
 }
