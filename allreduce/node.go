@@ -319,7 +319,8 @@ func (n *Node) register(g *Group) error {
 	m, ok := n.jobs[g.job]
 	if ok && g.generation <= m.generation {
 		n.mu.Unlock()
-		return fmt.Errorf("generation %d was joined before, want a later one", m.generation)
+		return fmt.Errorf("generation %d was joined before, want a later one; if the job was restored from a "+
+			"backup, restart this worker", m.generation)
 	}
 
 	before := m.group

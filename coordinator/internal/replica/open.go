@@ -240,6 +240,12 @@ func (n *Node) start(conf *raft.Config, snapshots raft.SnapshotStore, rep *Repli
 		return fmt.Errorf("read raft's state: %w", err)
 	}
 
+	if dir, ok := snapshots.(*snapshotDir); ok {
+		if err := dir.refuseLaterThan(n.log); err != nil {
+			return err
+		}
+	}
+
 	n.startedEmpty = !existing
 	n.joiner.self, err = n.identify(rep, existing, dir)
 	if err != nil {

@@ -105,6 +105,32 @@ func (d *snapshotDir) all() (list []*raft.SnapshotMeta, bad, err error) {
 	return list, bad, nil
 }
 
+// refuseLaterThan returns an error if a snapshot has a term that the log has never reached. That
+// happens when a backup is copied over a later state. raft would prefer the leftover snapshot, and
+// then delete those of the backup.
+func (d *snapshotDir) refuseLaterThan(log raft.StableStore) error {
+	term, err := log.GetUint64(termKey)
+	if err != nil || term == 0 {
+		return nil // Starting raft reports a log that is unreadable or lost.
+	}
+	list, _, err := d.all()
+	if err != nil {
+		return err
+	}
+
+	var later []string
+	for _, meta := range list {
+		if meta.Term > term {
+			later = append(later, d.path(meta.ID))
+		}
+	}
+	if later == nil {
+		return nil
+	}
+	return fault.Permanent(fmt.Errorf("it has snapshots that are newer than raft.db, as after a backup was copied "+
+		"over it; restore the backup to an empty directory, or remove %s", strings.Join(later, " and ")))
+}
+
 // Open implements raft.SnapshotStore.
 func (d *snapshotDir) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	meta, body, err := d.read(id)
