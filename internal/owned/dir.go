@@ -1,12 +1,15 @@
 package owned
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
+	"log/slog"
 	"maps"
 	"os"
 	"path"
@@ -23,12 +26,21 @@ import (
 //
 // A writer calls Reserve before it writes, so that it still owns its files after a crash. It calls
 // Seal afterwards, which records their digests, so that a later edit by the user is not lost
-// either. Only one process may do so at a time.
-type Dir struct{ path, kind string }
+// either: the next writer renames that file aside. Only one process may write at a time.
+type Dir struct {
+	path, kind string
+	logger     *slog.Logger
+}
 
 // In returns the directory at path, which need not exist. Each kind of command, such as "run" or
 // "export", has its own list, so that an export cannot replace the files of a run.
-func In(path, kind string) Dir { return Dir{path: path, kind: kind} }
+func In(path, kind string) Dir { return Dir{path: path, kind: kind, logger: slog.Default()} }
+
+// WithLogger returns d with another logger than the default for the files that it renames aside.
+func (d Dir) WithLogger(logger *slog.Logger) Dir {
+	d.logger = cmp.Or(logger, d.logger)
+	return d
+}
 
 // list is the content of the list's file.
 type list struct {
@@ -39,7 +51,7 @@ type list struct {
 // unsealed stands for the digest of a file that may still change.
 const unsealed = ""
 
-// Check returns a [*ForeignError] if writing one of the names would replace another's file.
+// Check returns a [*ForeignError] with all the names whose files this kind of command did not write.
 func (d Dir) Check(names ...string) error {
 	l, err := d.read()
 	if err != nil {
@@ -48,9 +60,15 @@ func (d Dir) Check(names ...string) error {
 	return d.checkAll(l, names)
 }
 
-// Reserve is like Check, but also adds the names to the list. It creates the directory if
-// necessary.
-func (d Dir) Reserve(names ...string) error {
+// Reserve is like Check, but also adds the names to the list, and renames the files that the user
+// has changed aside. It creates the directory if necessary.
+func (d Dir) Reserve(names ...string) error { return d.reserve(os.Rename, names) }
+
+// ReserveInPlace is Reserve for files that the caller continues instead of replacing. It copies a
+// changed one aside.
+func (d Dir) ReserveInPlace(names ...string) error { return d.reserve(copyFile, names) }
+
+func (d Dir) reserve(keep func(from, to string) error, names []string) error {
 	l, err := d.read()
 	if err != nil {
 		return err
@@ -60,9 +78,57 @@ func (d Dir) Reserve(names ...string) error {
 	}
 
 	for _, name := range names {
+		if err := d.keepIfChanged(l, name, keep); err != nil {
+			return err
+		}
 		l.Files[name] = unsealed
 	}
 	return d.write(l)
+}
+
+// keepIfChanged moves or copies a file to an unused name if it differs from its sealed content.
+// Refusing it instead would let an edit of the model card block a run.
+func (d Dir) keepIfChanged(l list, name string, keep func(from, to string) error) error {
+	changed, err := d.isChanged(l, name)
+	if err != nil || !changed {
+		return err
+	}
+
+	file := d.pathOf(name)
+	aside := file + ".edited"
+	for n := 2; exists(aside); n++ {
+		aside = fmt.Sprintf("%s.edited-%d", file, n)
+	}
+	if err := keep(file, aside); err != nil {
+		return fmt.Errorf("keep the changes to %s: %w", file, err)
+	}
+	d.logger.Warn("an output has changed since dpt wrote it; keeping it under another name", "file", aside)
+	return nil
+}
+
+// isChanged reports whether a sealed file exists with another content.
+func (d Dir) isChanged(l list, name string) (bool, error) {
+	if l.Files[name] == unsealed {
+		return false, nil
+	}
+	digest, err := digestOf(d.pathOf(name))
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	}
+	return digest != l.Files[name], err
+}
+
+func exists(path string) bool {
+	_, err := os.Lstat(path)
+	return err == nil
+}
+
+func copyFile(from, to string) error {
+	data, err := os.ReadFile(from)
+	if err != nil {
+		return err
+	}
+	return fsutil.WriteFileAtomic(to, data)
 }
 
 // Seal records the digests of reserved files, and removes the names that were not written from the
@@ -94,8 +160,8 @@ func (d Dir) Names() ([]string, error) {
 }
 
 // Remove deletes the named files in the given order, and the subdirectories that this leaves empty.
-// It keeps a file that is not listed or has been modified, which is the user's from then on.
-// In a subdirectory that is a symbolic link to elsewhere, it deletes only a sealed file.
+// It keeps a file that is not listed, and renames one that has changed aside. In a subdirectory that
+// is a symbolic link to elsewhere, it touches only an unchanged, sealed file.
 func (d Dir) Remove(names ...string) error {
 	l, err := d.read()
 	if err != nil || len(names) == 0 {
@@ -103,13 +169,12 @@ func (d Dir) Remove(names ...string) error {
 	}
 
 	for _, name := range names {
-		recorded, listed := l.Files[name]
-		if !listed {
+		if _, listed := l.Files[name]; !listed {
 			continue
 		}
 		err := d.check(l, name)
-		if err == nil && d.mayRemove(name, recorded) {
-			err = d.removeFile(name)
+		if err == nil && d.mayRemove(l, name) {
+			err = d.removeFile(l, name)
 		}
 		if err != nil && !IsForeign(err) {
 			return err
@@ -122,17 +187,22 @@ func (d Dir) Remove(names ...string) error {
 // mayRemove reports whether a file that has passed the check may be deleted. A downloaded directory
 // could hold a link to the user's home, with a list that claims the files there. Its author cannot
 // know their digests, so nothing less counts as evidence outside the directory.
-func (d Dir) mayRemove(name, recorded string) bool {
+func (d Dir) mayRemove(l list, name string) bool {
 	if _, _, inside := (fsutil.Roots{d.path}).Locate(d.pathOf(name)); inside {
 		return true
 	}
 
-	// The check has compared the digest, unless there is none or the file is empty.
-	info, err := os.Stat(d.pathOf(name))
-	return err == nil && info.Size() > 0 && recorded != unsealed
+	if info, err := os.Stat(d.pathOf(name)); err != nil || info.Size() == 0 {
+		return false // Anyone knows the digest of an empty file.
+	}
+	digest, err := digestOf(d.pathOf(name))
+	return err == nil && digest == l.Files[name]
 }
 
-func (d Dir) removeFile(name string) error {
+func (d Dir) removeFile(l list, name string) error {
+	if err := d.keepIfChanged(l, name, os.Rename); err != nil {
+		return err
+	}
 	if err := os.Remove(d.pathOf(name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -200,20 +270,36 @@ func (d Dir) checkAll(l list, names []string) error {
 	if err := RefuseLink(d.listPath()); err != nil {
 		return err
 	}
+
+	var paths []string
 	for _, name := range names {
-		if err := d.check(l, name); err != nil {
+		err := d.check(l, name)
+		if foreign, ok := errors.AsType[*ForeignError](err); ok && !foreign.Link {
+			paths = append(paths, foreign.Path)
+		} else if err != nil {
 			return err
 		}
 	}
-	return nil
+	if paths == nil {
+		return nil
+	}
+
+	paths = slices.Compact(paths) // One file can be in the way of a whole subdirectory.
+	foreign := &ForeignError{Path: paths[0]}
+	if len(paths) > 1 {
+		foreign.Others = paths[1:]
+		if !exists(d.listPath()) {
+			foreign.MissingList = d.listPath()
+		}
+	}
+	return foreign
 }
 
-// check returns a *ForeignError unless name is missing, empty, or as the list describes it. A
-// symbolic link never passes, because the list may have come with it and so proves nothing about
-// its target.
+// check returns a *ForeignError unless name is missing, empty or listed. A symbolic link never
+// passes, because the list may have come with it and so proves nothing about its target.
 func (d Dir) check(l list, name string) error {
 	file := d.pathOf(name)
-	recorded, listed := l.Files[name]
+	_, listed := l.Files[name]
 	info, err := os.Lstat(file)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -230,16 +316,6 @@ func (d Dir) check(l list, name string) error {
 		return nil
 	case !listed:
 		return &ForeignError{Path: file}
-	case recorded == unsealed:
-		return nil
-	}
-
-	digest, err := digestOf(file)
-	if err != nil {
-		return err
-	}
-	if digest != recorded {
-		return &ForeignError{Path: file, Modified: true}
 	}
 	return nil
 }

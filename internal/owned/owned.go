@@ -13,14 +13,19 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"path/filepath"
+	"strings"
 	"syscall"
 )
 
 // ForeignError reports that a file is in the way of an output.
 type ForeignError struct {
 	Path string
-	// Modified is set if dpt wrote the file, and its content has changed since.
-	Modified bool
+	// Others holds the paths of further files that are in the way.
+	Others []string
+	// MissingList is the path of the directory's list of outputs if that does not exist, and
+	// several files suggest that it has been lost.
+	MissingList string
 	// Link is set if the file is a symbolic link.
 	Link bool
 }
@@ -31,12 +36,16 @@ func (e *ForeignError) Error() string {
 			"link its directory instead", e.Path)
 	}
 
-	problem := "this command did not write it"
-	if e.Modified {
-		problem = "it has changed since dpt wrote it"
+	message := e.Path + " is in the way of an output, and this command did not write it; move it away"
+	if len(e.Others) > 0 {
+		message = fmt.Sprintf("%s, %s are in the way of outputs, and this command did not write them; "+
+			"move them away", e.Path, strings.Join(e.Others, ", "))
 	}
-	return fmt.Sprintf("%s is in the way of an output, and %s; move it away, or write the output elsewhere",
-		e.Path, problem)
+	message += ", or write the output elsewhere"
+	if e.MissingList != "" {
+		message += "; if this is a copy of an output directory, also copy its " + filepath.Base(e.MissingList)
+	}
+	return message
 }
 
 // Permanent returns true, because only the user can move the file.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"crypto/sha256"
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"syscall"
@@ -42,7 +43,6 @@ func TestWhoseFile(t *testing.T) {
 		name     string
 		prepare  func(t *testing.T, d Dir)
 		inTheWay string // It is empty if the file may be written.
-		modified bool
 		link     bool
 		survives bool // The file exists after Remove.
 	}{
@@ -56,7 +56,7 @@ func TestWhoseFile(t *testing.T) {
 			require.NoError(t, d.Reserve(name))
 			write(t, d.path, name, "dpt's")
 		}},
-		{name: "edited", inTheWay: name, modified: true, survives: true, prepare: func(t *testing.T, d Dir) {
+		{name: "edited", prepare: func(t *testing.T, d Dir) {
 			writeSealed(t, d, name)
 			write(t, d.path, name, "edited")
 		}},
@@ -95,7 +95,7 @@ func TestWhoseFile(t *testing.T) {
 
 			var want error
 			if c.inTheWay != "" {
-				want = &ForeignError{Path: d.pathOf(c.inTheWay), Modified: c.modified, Link: c.link}
+				want = &ForeignError{Path: d.pathOf(c.inTheWay), Link: c.link}
 			}
 			assert.Equal(t, want, d.Check(name))
 
@@ -104,6 +104,36 @@ func TestWhoseFile(t *testing.T) {
 			assert.Equal(t, c.survives, err == nil)
 		})
 	}
+}
+
+func TestEditsAreKeptAside(t *testing.T) {
+	var log bytes.Buffer
+	d := In(t.TempDir(), "test").WithLogger(slog.New(slog.NewTextHandler(&log, nil)))
+	for _, c := range []struct {
+		use   func(names ...string) error
+		aside string
+		stays bool
+	}{
+		{d.Reserve, "card.edited", false},
+		{d.Remove, "card.edited-2", false},
+		{d.ReserveInPlace, "card.edited-3", true},
+	} {
+		writeSealed(t, d, "card")
+		write(t, d.path, "card", c.aside)
+		require.NoError(t, c.use("card"))
+		assert.Equal(t, c.aside, read(t, d.path, c.aside))
+		assert.Equal(t, c.stays, exists(d.pathOf("card")), c.aside)
+		assert.Contains(t, log.String(), c.aside)
+	}
+}
+
+func TestOneErrorNamesEveryFileInTheWay(t *testing.T) {
+	d := In(t.TempDir(), "test")
+	write(t, d.path, "first", "mine")
+	write(t, d.path, "second", "mine")
+	err := d.Check("first", "missing", "second")
+	assert.ErrorContains(t, err, d.pathOf("first")+", "+d.pathOf("second"))
+	assert.ErrorContains(t, err, "dpt_test_files.json")
 }
 
 func TestRemoveKeepsOtherFilesOfADirectory(t *testing.T) {
