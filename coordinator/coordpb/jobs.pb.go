@@ -626,7 +626,8 @@ type JobEvaluation struct {
 	Probe         []byte                 `protobuf:"bytes,6,opt,name=probe,proto3" json:"probe,omitempty"`     // JSON object with the counts of the rank probe; method svd only
 	Examples      int64                  `protobuf:"varint,7,opt,name=examples,proto3" json:"examples,omitempty"`
 	Seconds       float64                `protobuf:"fixed64,8,opt,name=seconds,proto3" json:"seconds,omitempty"`
-	Report        []byte                 `protobuf:"bytes,9,opt,name=report,proto3" json:"report,omitempty"` // A dataset.Report as JSON; only for the best evaluation.
+	Report        []byte                 `protobuf:"bytes,9,opt,name=report,proto3" json:"report,omitempty"`     // A dataset.Report as JSON; only for the best evaluation.
+	Sampled       bool                   `protobuf:"varint,10,opt,name=sampled,proto3" json:"sampled,omitempty"` // The examples are only a sample of the split.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -722,6 +723,13 @@ func (x *JobEvaluation) GetReport() []byte {
 		return x.Report
 	}
 	return nil
+}
+
+func (x *JobEvaluation) GetSampled() bool {
+	if x != nil {
+		return x.Sampled
+	}
+	return false
 }
 
 type WatchJob struct {
@@ -1906,7 +1914,7 @@ const file_jobs_proto_rawDesc = "" +
 	"\bcomputed\x18\x10 \x01(\v2\x15.dpt.coord.v1.JobStepR\bcomputed\x12!\n" +
 	"\fseconds_left\x18\r \x01(\x01R\vsecondsLeft\x12,\n" +
 	"\x12seconds_since_step\x18\x14 \x01(\x01R\x10secondsSinceStep\x12\x18\n" +
-	"\aoutcome\x18\x17 \x01(\fR\aoutcome\"\xe1\x01\n" +
+	"\aoutcome\x18\x17 \x01(\fR\aoutcome\"\xfb\x01\n" +
 	"\rJobEvaluation\x12\x12\n" +
 	"\x04step\x18\x01 \x01(\x03R\x04step\x12\x14\n" +
 	"\x05split\x18\x02 \x01(\tR\x05split\x12\x12\n" +
@@ -1916,7 +1924,9 @@ const file_jobs_proto_rawDesc = "" +
 	"\x05probe\x18\x06 \x01(\fR\x05probe\x12\x1a\n" +
 	"\bexamples\x18\a \x01(\x03R\bexamples\x12\x18\n" +
 	"\aseconds\x18\b \x01(\x01R\aseconds\x12\x16\n" +
-	"\x06report\x18\t \x01(\fR\x06report\"\xb6\x01\n" +
+	"\x06report\x18\t \x01(\fR\x06report\x12\x18\n" +
+	"\asampled\x18\n" +
+	" \x01(\bR\asampled\"\xb6\x01\n" +
 	"\bWatchJob\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x1d\n" +
 	"\n" +

@@ -2,7 +2,6 @@ package job
 
 import (
 	"cmp"
-	"encoding/json"
 	"fmt"
 	"log/slog"
 	"math"
@@ -128,7 +127,7 @@ type EvalSet struct {
 	examples   []dataset.Example
 	splitOf    []int              // splitOf holds the index in Splits of each example.
 	tokens     []*coordpb.Example // tokens caches the tokenized examples.
-	origin     []int              // origin holds, for a sample, the index of each example in the whole set.
+	sampled    bool               // sampled is set if the splits have more examples.
 }
 
 // loadEvalSet reads the evaluation splits of the job's tasks, with an instruction before each
@@ -157,21 +156,21 @@ func (j *Job) loadEvalSet(tmpl dataset.Template, instruction string, head bool, 
 	return set, nil
 }
 
-// sample returns a fixed subset with about n examples per task, which is part of every larger one.
-// It returns s if no task has more.
+// sample returns a fixed subset with about n examples per task. It returns s if n is 0 or no task has
+// more.
 func (s *EvalSet) sample(n int) *EvalSet {
-	if !slices.ContainsFunc(s.Splits, func(split *dataset.Split) bool { return len(split.Eval) > n }) {
+	hasMore := func(split *dataset.Split) bool { return len(split.Eval)-split.MergedRows() > n }
+	if n == 0 || !slices.ContainsFunc(s.Splits, hasMore) {
 		return s
 	}
 
-	sub := &EvalSet{job: s.job, objectives: s.objectives}
+	sub := &EvalSet{job: s.job, objectives: s.objectives, sampled: true}
 	first := 0
 	for k, split := range s.Splits {
 		part, indices := split.Sample(n)
 		for _, i := range indices {
 			sub.examples = append(sub.examples, s.examples[first+i])
 			sub.splitOf = append(sub.splitOf, k)
-			sub.origin = append(sub.origin, first+i)
 		}
 		sub.Splits = append(sub.Splits, part)
 		first += len(split.Eval)
@@ -266,29 +265,6 @@ func (s *EvalSet) Score(texts []string) (all dataset.Metrics, score float64, err
 		score += s.job.Spec.selectionScore(metrics)
 	}
 	return all, score / float64(len(s.Splits)), nil
-}
-
-// baselineSampleMetrics scores those predictions for j.Eval that the untuned baseline also covers,
-// as JSON. It returns nil unless the baseline covers a sample of the same examples.
-func (j *Job) baselineSampleMetrics(texts []string) ([]byte, error) {
-	sample := j.sample
-	if j.Untuned == nil || sample == j.Eval || !slices.Equal(sample.origin, j.Untuned.origin) {
-		return nil, nil
-	}
-
-	var selected []string
-	for _, i := range sample.origin {
-		if j.Eval.origin != nil { // Both are samples of the whole set.
-			i, _ = slices.BinarySearch(j.Eval.origin, i)
-		}
-		selected = append(selected, texts[i])
-	}
-
-	metrics, _, err := sample.Score(selected)
-	if err != nil {
-		return nil, err
-	}
-	return json.Marshal(metrics)
 }
 
 // reportedClasses bounds the size of a report, which is stored in the log.

@@ -24,45 +24,52 @@ const (
 // evalDemand describes the evaluations that a job would run without a budget. Examples are counted
 // per task.
 type evalDemand struct {
-	examples int  // examples is the size of the split.
-	limit    int  // limit, if positive, is the user's cap on it.
-	fixed    bool // fixed forbids the budget to change a size.
+	examples int  // examples is the size of the split, or the user's cap on it.
+	smallest int  // smallest is the size of the smallest useful sample.
+	untuned  bool // untuned is set if the untuned model is scored too.
+	fixed    bool // fixed forbids the budget to change the sample.
 	sample   int  // sample is the size of the periodic evaluations, or 0 for all examples.
 	count    int  // count is the number of evenly spaced evaluations.
-	extra    int  // extra counts the others on the sample, such as the untuned baseline.
+	extra    int  // extra counts the others on the sample, such as that of step 0.
 }
 
-// evalPlan holds the sizes per task, and the number of evenly spaced evaluations.
-type evalPlan struct {
-	final  int // final examples give the reported score of the best state.
-	sample int // sample examples choose that state and score the baseline. It is at most final.
-	count  int
-}
+// evalPlan holds the size per task and the number of the evenly spaced evaluations, which choose the
+// best state.
+type evalPlan struct{ sample, count int }
 
-// sizes returns the plan without a budget, and without a count.
-func (d evalDemand) sizes() evalPlan {
-	final := min(d.examples, cmp.Or(d.limit, d.examples))
-	return evalPlan{final: final, sample: sampleOf(final, d.sample)}
-}
-
-// within returns the plan that evaluates at most about budget examples in total.
-//
-// The final score gets up to half of the budget. The rest first reduces the number of evaluations
-// to wantedEvaluations, then their size to minEvalExamples, and then their number to one.
+// within returns the plan that evaluates about budget examples in total. It first reduces the number
+// of evaluations to wantedEvaluations, then their size, and then their number to one.
 func (d evalDemand) within(budget int) evalPlan {
-	p := d.sizes()
+	sample := sampleOf(d.examples, d.sample)
 	if !d.fixed {
-		p.final = sampleOf(p.final, max(minEvalExamples, budget/2))
-		affordable := (budget - p.final) / (min(d.count, wantedEvaluations) + d.extra)
-		p.sample = sampleOf(p.final, min(cmp.Or(d.sample, p.final), max(minEvalExamples, affordable)))
+		affordable := d.remaining(budget, true) / (min(d.count, wantedEvaluations) + d.extra)
+		sample = sampleOf(d.examples, min(sample, max(d.smallest, affordable)))
 	}
 
-	if p.sample < p.final { // Otherwise the best state needs no second evaluation.
-		budget -= p.final
+	p := d.planWith(sample, budget)
+	if p.count+d.extra == 1 && !d.fixed { // With one evaluation, a sample has no state to choose.
+		return d.planWith(d.examples, budget)
 	}
-
-	p.count = max(1, min(d.count, budget/p.sample-d.extra))
 	return p
+}
+
+// planWith returns as many evaluations of the given size as the budget allows.
+func (d evalDemand) planWith(sample, budget int) evalPlan {
+	affordable := d.remaining(budget, sample < d.examples)/sample - d.extra
+	return evalPlan{sample: sample, count: max(1, min(d.count, affordable))}
+}
+
+// remaining returns the budget that the reported scores leave. Those cover all examples whatever
+// that costs, but use up at most half, or a large split would rule out early stopping.
+func (d evalDemand) remaining(budget int, sampled bool) int {
+	reported := 0
+	if d.untuned {
+		reported += d.examples
+	}
+	if sampled { // Otherwise the best state needs no second evaluation.
+		reported += d.examples
+	}
+	return budget - min(reported, budget/2)
 }
 
 // sampleOf returns the size of a sample of n of the examples. That is all of them unless the sample
@@ -92,57 +99,62 @@ func (l *loader) evalBudget() int {
 	return int(trained * evalShare / (1 - evalShare) / evalCost)
 }
 
-// planEvaluations returns the sizes and the number of the job's evaluations. The count is zero if
+// planEvaluations returns the size and the number of the job's evaluations. The count is zero if
 // the settings have an interval of their own.
 func (l *loader) planEvaluations() evalPlan {
 	s := l.settings
 	tasks := len(l.Eval.Splits)
-	demand := evalDemand{limit: s.MaxEvalSamples, sample: s.EvalSample, count: int(min(s.EvalCount, l.Spec.Steps))}
-	for _, split := range l.Eval.Splits {
-		demand.examples = max(demand.examples, len(split.Eval))
+	demand := evalDemand{
+		smallest: minEvalExamples, untuned: l.Untuned != nil, count: int(min(s.EvalCount, l.Spec.Steps)),
 	}
-
-	if s.EvalEvery != 0 || s.EvalCount == 0 {
-		return demand.sizes()
+	classes := 0
+	for _, split := range l.Eval.Splits {
+		demand.examples = max(demand.examples, len(split.Eval)-split.MergedRows())
+		classes = max(classes, len(split.Task.LabelNames()))
+	}
+	if s.EvalSample > 0 { // A sample has room for every class.
+		demand.sample = max(s.EvalSample, classes)
+		demand.smallest = max(demand.smallest, classes)
 	}
 
 	// A fitted head has no steps to weigh its only evaluation against.
-	demand.fixed = !s.FitEvalSamples || l.Spec.OnlyFitsHead()
-	for _, isDue := range []bool{l.Untuned != nil, s.EvalFirst, l.Spec.FitExamples() > 0 && l.Spec.Steps > 1} {
+	budget := l.evalBudget() / tasks
+	isShortTrial := sampleOf(demand.examples, max(budget, minEvalExamples)) < demand.examples
+	if isShortTrial && s.MaxEvalSamples == 0 && !l.Spec.OnlyFitsHead() {
+		l.logger.Info("scoring the whole split takes long beside this job's training; for a quick trial, pass "+
+			"--max-eval-samples 100", "examples", l.Eval.Len())
+	}
+	if s.EvalEvery != 0 || s.EvalCount == 0 {
+		return evalPlan{sample: sampleOf(demand.examples, demand.sample)}
+	}
+
+	demand.fixed = !s.FitEvalSamples
+	for _, isDue := range []bool{s.EvalFirst, l.Spec.FitExamples() > 0 && l.Spec.Steps > 1} {
 		if isDue {
 			demand.extra++
 		}
 	}
-	return demand.within(l.evalBudget() / tasks)
+	return demand.within(budget)
 }
 
 // scheduleEvaluations chooses the evaluated examples and steps, and applies Settings.AutoStop.
 func (l *loader) scheduleEvaluations() (err error) {
 	s := l.settings
 	spec := &l.Spec
-	plan := l.planEvaluations()
-
-	whole := l.Eval
-	l.Eval = whole.sample(plan.final)
-	l.Periodic = l.Eval
+	l.Eval = l.Eval.sample(s.MaxEvalSamples)
+	if l.Untuned != nil {
+		l.Untuned = l.Untuned.sample(s.MaxEvalSamples)
+	}
 	spec.EvalExamples = l.Eval.Len()
-	if l.Eval != whole {
-		spec.MaxEvalSamples = plan.final
-	}
-	if l.Eval != whole && s.MaxEvalSamples == 0 {
-		l.logger.Info("evaluating a sample, because the whole split would take long beside the training; "+
-			"pass --max-eval-samples 0 for all of it", "examples", l.Eval.Len(), "of", whole.Len())
+	if l.Eval.sampled {
+		spec.MaxEvalSamples = s.MaxEvalSamples
 	}
 
-	l.sample = l.Eval
-	if plan.sample < plan.final {
-		l.sample = whole.sample(plan.sample)
+	plan := l.planEvaluations()
+	sample := l.Eval.sample(plan.sample)
+	if sample != l.Eval {
 		spec.EvalSample = plan.sample
 	}
-	if l.Untuned != nil {
-		l.Untuned = l.Untuned.sample(plan.sample)
-	}
-
 	if plan.count > 0 {
 		count := int64(plan.count)
 		spec.EvalEvery = (spec.Steps + count - 1) / count
@@ -154,10 +166,11 @@ func (l *loader) scheduleEvaluations() (err error) {
 	// With only one evaluation, there is no state to choose.
 	interval := cmp.Or(spec.EvalEvery, spec.StepsPerEpoch)
 	evaluatesAfterFit := l.EvalDue(1) && spec.Steps > 1
+	l.Periodic = l.Eval
 	if spec.EvalFirst || interval < spec.Steps || evaluatesAfterFit {
-		l.Periodic = l.sample
-		l.Sampled = l.sample != l.Eval
+		l.Periodic = sample
 	}
+	l.Sampled = l.Periodic != l.Eval
 
 	l.Majority, err = l.Eval.baseline()
 	return err
@@ -168,7 +181,6 @@ func (l *loader) scheduleEvaluations() (err error) {
 func (s *Settings) KeepEvalSamples(spec Spec) {
 	if s.FitEvalSamples {
 		s.FitEvalSamples = false
-		s.MaxEvalSamples = spec.MaxEvalSamples
 		s.EvalSample = spec.EvalSample
 	}
 }

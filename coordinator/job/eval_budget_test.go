@@ -13,23 +13,23 @@ import (
 
 func TestEvalPlan(t *testing.T) {
 	for name, c := range map[string]struct {
-		examples, limit, budget int
-		fixed                   bool
-		want                    evalPlan
+		examples, budget int
+		want             evalPlan
 	}{
-		"a small split":              {examples: 56, budget: 2000, want: evalPlan{56, 56, 10}},
-		"a small split and one step": {examples: 150, budget: 5, want: evalPlan{150, 150, 1}},
-		"a long job":                 {examples: 5000, budget: 50_000, want: evalPlan{5000, 500, 10}},
-		"fewer evaluations":          {examples: 3000, budget: 6000, want: evalPlan{3000, 500, 5}},
-		"a smaller sample":           {examples: 1000, budget: 2000, want: evalPlan{1000, 200, 4}},
-		"part of the split":          {examples: 5000, budget: 2000, want: evalPlan{1000, 200, 4}},
-		"the smallest sample":        {examples: 5000, budget: 600, want: evalPlan{300, 100, 2}},
-		"a short trial":              {examples: 5000, budget: 140, want: evalPlan{100, 100, 1}},
-		"all, by choice":             {examples: 5000, budget: 140, fixed: true, want: evalPlan{5000, 500, 1}},
-		"a chosen limit":             {examples: 5000, limit: 30, budget: 140, fixed: true, want: evalPlan{30, 30, 3}},
+		"a small split":              {56, 2000, evalPlan{56, 10}},
+		"a small split and one step": {150, 5, evalPlan{150, 1}},
+		"a long job":                 {5000, 50_000, evalPlan{500, 10}},
+		"fewer evaluations":          {3000, 6000, evalPlan{500, 6}},
+		"a smaller sample":           {5000, 2000, evalPlan{250, 4}},
+		"the smallest sample":        {5000, 600, evalPlan{100, 3}},
+		"a short trial":              {5000, 140, evalPlan{5000, 1}},
 	} {
-		demand := evalDemand{examples: c.examples, limit: c.limit, fixed: c.fixed, sample: 500, count: 10, extra: 1}
+		demand := evalDemand{examples: c.examples, smallest: minEvalExamples, sample: 500, count: 10, untuned: true}
 		assert.Equal(t, c.want, demand.within(c.budget), name)
+
+		demand.fixed = true
+		demand.sample = c.want.sample
+		assert.Equal(t, c.want, demand.within(c.budget), "%s, resumed", name)
 	}
 }
 
@@ -58,7 +58,7 @@ func TestLossSelectsTheBestState(t *testing.T) {
 	assert.InDelta(t, 36.788, confident.Score, 1e-3)
 }
 
-func TestBaselineSampleIsPartOfALimitedSplit(t *testing.T) {
+func TestALimitedSplitIsASample(t *testing.T) {
 	s := PaperSettings()
 	s.Template = string(dataset.T5)
 	s.EvalUntuned = true
@@ -66,11 +66,11 @@ func TestBaselineSampleIsPartOfALimitedSplit(t *testing.T) {
 	s.EvalSample = 10
 	j, err := Load(s, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
-	require.Equal(t, 10, j.Untuned.Len())
+	require.Equal(t, 40, j.Untuned.Len())
 
 	scores, err := j.score(Scoring{Set: FullSet, Outputs: outputsOf(j.Eval, 1)})
 	require.NoError(t, err)
-	assert.JSONEq(t, `{"accuracy": 100}`, string(scores.BaselineSampleMetrics))
+	assert.True(t, scores.Sampled)
 }
 
 func TestScoreOfSeveralTasks(t *testing.T) {

@@ -96,7 +96,7 @@ type Scoring struct {
 type Scores struct {
 	Loss, Score            float64
 	Metrics, Report, Probe []byte
-	BaselineSampleMetrics  []byte
+	Sampled                bool // Sampled is set if the examples are only a sample of the split.
 }
 
 // Score decodes and scores the outputs of an evaluation.

@@ -56,8 +56,7 @@ type Job struct {
 	Untuned     *EvalSet     // Untuned is the input of the untuned baseline, or nil.
 	Initial     *optim.State // Initial is the trainer state at step 0.
 
-	sample  *EvalSet // sample is Eval, or the part of it that has the examples of Untuned.
-	started bool     // started is set if the job has been loaded before; see [Reload].
+	started bool // started is set if the job has been loaded before; see [Reload].
 
 	// tokenizerFiles holds the tokenizer that is saved with the result.
 	findings       dataset.Findings // findings collects what loading finds in the data.

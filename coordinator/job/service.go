@@ -152,7 +152,7 @@ func (s *EvalSet) tokenized(limit int) (*TokenizedSet, error) {
 
 func (j *Job) score(s Scoring) (*Scores, error) {
 	set := j.set(s.Set)
-	scores := new(Scores)
+	scores := &Scores{Sampled: set.sampled}
 	texts := make([]string, len(s.Outputs))
 	var tokens int64
 	for i, o := range s.Outputs {
@@ -176,13 +176,6 @@ func (j *Job) score(s Scoring) (*Scores, error) {
 	scores.Metrics, err = json.Marshal(metrics)
 	if err != nil || s.Set == UntunedSet {
 		return scores, err
-	}
-
-	if set == j.Eval {
-		scores.BaselineSampleMetrics, err = j.baselineSampleMetrics(texts)
-		if err != nil {
-			return nil, err
-		}
 	}
 
 	scores.Report = set.Report(texts, s.Samples)

@@ -96,14 +96,13 @@ type Settings struct {
 	// EvalCount, if positive and EvalEvery is zero, spaces up to this many evaluations evenly.
 	// There are fewer if they would take over a quarter of the job's time.
 	EvalCount int64 `json:",omitempty"`
-	// EvalSample, if positive, chooses the best state and scores the untuned baseline on a fixed sample
-	// of about this many examples per task. The best state is then evaluated on all examples.
+	// EvalSample, if positive, chooses the best state on a fixed sample of about this many examples per
+	// task. The best state is then evaluated on all examples.
 	EvalSample int `json:",omitempty"`
 	// MaxEvalSamples, if positive, limits every evaluation to a fixed random sample of this many
 	// examples per task.
 	MaxEvalSamples int `json:",omitempty"`
-	// FitEvalSamples lets a job with EvalCount also choose such a limit, and a smaller EvalSample, to
-	// stay within that quarter.
+	// FitEvalSamples lets a job with EvalCount also choose a smaller EvalSample to stay within that quarter.
 	FitEvalSamples bool `json:",omitempty"`
 }
 

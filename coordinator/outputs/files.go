@@ -28,6 +28,8 @@ type JobFile struct {
 	HistoryDigest string   `json:"history_digest"`
 	AdapterStep   int64    `json:"adapter_step"`         // The step of adapter.safetensors.
 	BestScore     float64  `json:"best_score,omitempty"` // The evaluation score at AdapterStep.
+	// BestScoreSampled is set if BestScore covers only a sample of the split.
+	BestScoreSampled bool `json:"best_score_sampled,omitempty"`
 	// Seconds is the total time of the steps and evaluations through Step.
 	Seconds float64 `json:"seconds,omitempty"`
 	// Majority and Untuned are the metrics of the trivial baseline, as a [dataset.Baseline], and of

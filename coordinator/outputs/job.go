@@ -23,7 +23,7 @@ import (
 func EvalProto(e EvalLine) *coordpb.JobEvaluation {
 	return &coordpb.JobEvaluation{
 		Step: int64(e.Step), Split: e.Split, Examples: e.Examples, Loss: e.Loss, Score: e.Score,
-		Metrics: e.Metrics, Seconds: e.Seconds, Probe: e.Probe, Report: e.Report,
+		Metrics: e.Metrics, Seconds: e.Seconds, Probe: e.Probe, Report: e.Report, Sampled: e.Sampled,
 	}
 }
 
@@ -31,7 +31,7 @@ func EvalProto(e EvalLine) *coordpb.JobEvaluation {
 func EvalLineOf(e *coordpb.JobEvaluation) EvalLine {
 	return EvalLine{
 		Step: ids.Step(e.Step), Split: e.Split, Examples: e.Examples, Loss: e.Loss, Score: e.Score,
-		Metrics: e.Metrics, Seconds: e.Seconds, Probe: e.Probe, Report: e.Report,
+		Metrics: e.Metrics, Seconds: e.Seconds, Probe: e.Probe, Report: e.Report, Sampled: e.Sampled,
 	}
 }
 

@@ -143,8 +143,12 @@ func about(spec job.Spec, evaluation *fsm.Evaluation) ([]adapter.Fact, error) {
 		return nil, err
 	}
 
+	extent := "the"
+	if evaluation.Sampled {
+		extent = "a sample of"
+	}
 	return append(facts, adapter.Fact{
 		Name:  "evaluation",
-		Value: fmt.Sprintf("%v, on the %d examples of %s", metrics, evaluation.Examples, evaluation.Split),
+		Value: fmt.Sprintf("%v, on %s %d examples of %s", metrics, extent, evaluation.Examples, evaluation.Split),
 	}), nil
 }

@@ -111,6 +111,9 @@ func (t *trackers) evaluate(all []fsm.Evaluation) error {
 		}
 
 		scalars := []tensorboard.Scalar{{Tag: evalTag, Value: e.Score}, {Tag: "eval/loss", Value: e.Loss}}
+		if e.Sampled {
+			scalars = append(scalars, tensorboard.Scalar{Tag: "eval/sample_size", Value: float64(e.Examples)})
+		}
 		for _, m := range metrics {
 			scalars = append(scalars, tensorboard.Scalar{Tag: "eval/" + m.Name, Value: m.Value})
 		}
@@ -152,6 +155,9 @@ func (t *trackers) writeState() error {
 		}
 		for _, m := range metrics {
 			entry["eval_"+m.Name] = m.Value
+		}
+		if e.Sampled {
+			entry["eval_sample_size"] = e.Examples
 		}
 
 		history = append(history, entry)

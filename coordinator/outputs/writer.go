@@ -220,6 +220,7 @@ func (w *writer) writeJobFile(m *fsm.Machine, o *Options, stopping bool) error {
 	jobFile.AdapterStep = int64(best.step)
 	if best.evaluation != nil {
 		jobFile.BestScore = best.evaluation.Score
+		jobFile.BestScoreSampled = best.evaluation.Sampled
 	}
 	if stopping && !m.Over() {
 		jobFile.Status = Stopped

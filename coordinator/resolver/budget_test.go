@@ -3,6 +3,7 @@ package resolver_test
 import (
 	"fmt"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -91,8 +92,12 @@ func TestEvaluationTakesAQuarterOfTheTime(t *testing.T) {
 		_, examples := j.EvalWorkload()
 		evaluating := 0.64 * float64(examples)
 		training := float64(j.Spec.Steps) * float64(j.Spec.BatchSize)
+		if steps < 10_000 { // The two reported scores cover the whole split whatever that costs.
+			evaluating -= 0.64 * 2 * 3000
+		}
 		assert.LessOrEqual(t, evaluating/(evaluating+training), 0.26, "%d steps", steps)
-		assert.Equal(t, steps >= 1000, j.Spec.EvalExamples == 3000, "%d steps: the whole split", steps)
+		assert.Equal(t, 3000, j.Spec.EvalExamples, "%d steps", steps)
+		assert.Equal(t, steps < 1000, strings.Contains(fmt.Sprint(j.Notices), "--max-eval-samples"), "%d steps", steps)
 	}
 }
 
@@ -100,17 +105,16 @@ func TestMaxEvalSamples(t *testing.T) {
 	request := pairs(t, map[string]int{"train": 20, "val": 300})
 	request.Steps = 2
 	for name, c := range map[string]struct {
-		limit    *int
+		limit    int
 		interval *int64
 		want     int
 	}{
-		"the budget":             {want: 100},
-		"all":                    {limit: new(0), want: 300},
-		"a few":                  {limit: new(7), want: 7},
-		"almost all":             {limit: new(290), want: 290},
-		"more than there are":    {limit: new(1000), want: 300},
+		"all":                    {limit: 0, want: 300},
+		"a few":                  {limit: 7, want: 7},
+		"almost all":             {limit: 290, want: 290},
+		"more than there are":    {limit: 1000, want: 300},
 		"an interval":            {interval: new(int64(1)), want: 300},
-		"an interval with a few": {interval: new(int64(1)), limit: new(7), want: 7},
+		"an interval with a few": {interval: new(int64(1)), limit: 7, want: 7},
 	} {
 		request.MaxEvalSamples = c.limit
 		request.EvalEvery = c.interval
@@ -127,7 +131,7 @@ func TestExtendedJobKeepsItsSample(t *testing.T) {
 	request.Steps = 100
 	s := loadSettings(t, request)
 	first := load(t, s).Spec
-	require.Positive(t, first.MaxEvalSamples)
+	require.Positive(t, first.EvalSample)
 
 	repeated := s
 	repeated.KeepEvalSamples(first)

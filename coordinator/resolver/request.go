@@ -129,9 +129,9 @@ type Request struct {
 	EvalFirst *bool
 	// EvalSplit is "val", the default, or "train".
 	EvalSplit string
-	// MaxEvalSamples is 0 for all examples. If it is nil, the standard recipe limits them to what the
-	// job's length affords.
-	MaxEvalSamples *int
+	// MaxEvalSamples limits every evaluation to a sample of this many examples per task. By default,
+	// the reported scores cover the whole split.
+	MaxEvalSamples int
 	// Metrics replaces the metrics of every task, none of which may be built in. By default, each task
 	// keeps its own.
 	Metrics []string

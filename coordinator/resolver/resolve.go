@@ -371,8 +371,8 @@ func (r *resolver) resolveEvaluation() {
 	r.EvalEvery = pick(r, "eval-every", chosenOptional(request.EvalEvery))
 	r.EvalCount = pick(r, "eval-count", when(!choseInterval, because(recipe.evalCount, recipe.source)))
 	r.EvalSample = pick(r, "eval-sample", when(!choseInterval, because(recipe.evalSample, recipe.source)))
-	r.MaxEvalSamples = pick(r, "max-eval-samples", chosenOptional(request.MaxEvalSamples))
-	r.FitEvalSamples = r.EvalCount > 0 && request.MaxEvalSamples == nil
+	r.MaxEvalSamples = pick(r, "max-eval-samples", chosen(request.MaxEvalSamples))
+	r.FitEvalSamples = r.EvalCount > 0
 
 	r.EvalFirst = pick(r, "eval-first", chosenOptional(request.EvalFirst), because(recipe.evalFirst, recipe.source))
 	r.EvalUntuned = pick(r, "eval-untuned",

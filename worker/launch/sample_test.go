@@ -1,7 +1,6 @@
 package launch
 
 import (
-	"encoding/json"
 	"log/slog"
 	"path/filepath"
 	"testing"
@@ -12,7 +11,6 @@ import (
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
-	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/testutil"
 )
 
@@ -30,21 +28,16 @@ func TestBestStateIsReportedOnTheWholeSplit(t *testing.T) {
 	}})
 	require.NoError(t, err)
 	require.NotEqual(t, res.Steps, res.AdapterStep)
-	require.Equal(t, int64(6), res.Untuned.Examples)
+	require.Equal(t, int64(12), res.Untuned.Examples)
 
 	for _, e := range res.Evaluations {
 		best := e.Step == res.AdapterStep
 		require.Equalf(t, best, e.Sample != nil, "step %d: only the best evaluation has a sample", e.Step)
 		assert.Equalf(t, map[bool]int64{true: 12, false: 6}[best], e.Examples, "step %d", e.Step)
+		assert.Equalf(t, !best, e.Sampled, "step %d", e.Step)
 
 		if best {
-			// The sample's own evaluation selected this state, and must agree with the whole split's.
-			var onSample dataset.Metrics
-			require.NoError(t, json.Unmarshal(e.BaselineSampleMetrics, &onSample))
-			got := onSample.Primary()
-			assert.Equal(t, e.Sample.Score, got)
-			assert.NotEqual(t, e.Score, got)
-
+			assert.NotEqual(t, e.Loss, e.Sample.Loss)
 			checkInference(t, s, filepath.Join(out, "adapter.safetensors"), e.Loss)
 			stored, err := outputs.ReadJob(out)
 			require.NoError(t, err)

@@ -37,9 +37,8 @@ type Evaluation struct {
 	// Sample is set if this evaluation of the whole split has replaced one of a sample. It holds this
 	// step's values on that sample.
 	Sample *Selection `json:"sample,omitempty"`
-	// BaselineSampleMetrics is like Metrics, for the examples of the untuned baseline. It is set if
-	// the baseline covers a sample and this evaluation the whole split.
-	BaselineSampleMetrics json.RawMessage `json:"baseline_sample_metrics,omitempty"`
+	// Sampled is set if the examples are only a sample of the split.
+	Sampled bool `json:"sampled,omitempty"`
 }
 
 // Proto converts the evaluation to the body of a log entry.
@@ -61,8 +60,7 @@ func (e Evaluation) Proto() *fsmpb.EvaluationCommitted {
 		Report:   e.Report,
 		Untuned:  e.Untuned,
 		Sample:   sample,
-
-		BaselineSampleMetrics: e.BaselineSampleMetrics,
+		Sampled:  e.Sampled,
 	}
 }
 
@@ -84,8 +82,7 @@ func evaluationOf(e *fsmpb.EvaluationCommitted) Evaluation {
 		Report:   e.Report,
 		Untuned:  e.Untuned,
 		Sample:   sample,
-
-		BaselineSampleMetrics: e.BaselineSampleMetrics,
+		Sampled:  e.Sampled,
 	}
 }
 

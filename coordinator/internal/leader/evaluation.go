@@ -420,7 +420,7 @@ func (e *evaluation) proposeEvaluation() {
 			Step: e.step, Untuned: e.untuned, Split: split,
 			Loss: s.Loss, Score: s.Score, Metrics: s.Metrics, Report: s.Report, Probe: s.Probe,
 			Examples: int64(len(e.outputs)), Seconds: time.Since(e.started).Seconds(),
-			BaselineSampleMetrics: s.BaselineSampleMetrics,
+			Sampled: s.Sampled,
 		}
 		if e.full {
 			best := e.node.Status().Best

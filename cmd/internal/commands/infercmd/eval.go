@@ -266,7 +266,11 @@ func (f *evalFlags) report(split evalSplit, result pipeline.Evaluation, std cli.
 func reportTable(result pipeline.Evaluation, split evalSplit, report *dataset.Report) string {
 	var b strings.Builder
 	table := tabwriter.NewWriter(&b, 0, 0, 3, ' ', 0)
-	fmt.Fprintf(table, "Scores on the %s of %s:\n", format.Count(len(split.Eval), "example"), split.title)
+	extent := "the"
+	if split.sampled {
+		extent = "a sample of"
+	}
+	fmt.Fprintf(table, "Scores on %s %s of %s:\n", extent, format.Count(len(split.Eval), "example"), split.title)
 	for i, m := range result.Metrics {
 		trivial := split.baseline.Metrics[i].Value
 		fmt.Fprintf(table, "  %s\t%6.2f\t(%s: %.2f)\n", m.Name, m.Value, split.baseline.Name, trivial)
@@ -320,10 +324,11 @@ func reportLine(result pipeline.Evaluation, split evalSplit, report *dataset.Rep
 		Unseen    int               `json:"unseen_labels,omitempty"`
 		Unlabeled int               `json:"unlabeled_rows,omitempty"`
 		Overlap   int               `json:"seen_in_training,omitempty"`
+		Sampled   bool              `json:"sampled,omitempty"`
 		*dataset.Report
 	}{
 		loss, split.baseline, split.Task.Name(), split.Name, string(split.Template), len(split.Eval), result.Truncated,
-		result.AtLimit, split.MergedRows(), unseen, split.Skipped.Unlabeled, split.overlap, report,
+		result.AtLimit, split.MergedRows(), unseen, split.Skipped.Unlabeled, split.overlap, split.sampled, report,
 	})
 	if err != nil { // JSON has no NaN
 		return nil, fmt.Errorf("loss %v, want a finite number", loss)

@@ -26,6 +26,7 @@ const allRows = "all"
 // evalSplit is a split to evaluate.
 type evalSplit struct {
 	*dataset.Split
+	sampled  bool              // sampled is set if --limit has left out some examples.
 	title    string            // title names the split in messages.
 	overlap  int               // overlap counts the examples whose input the adapter was trained on.
 	baseline *dataset.Baseline // baseline is nil unless the split is labeled.
@@ -103,7 +104,7 @@ func (f *evalFlags) load(
 		}
 
 		sample, _ := split.Sample(f.limit)
-		s := evalSplit{Split: sample, title: title}
+		s := evalSplit{Split: sample, title: title, sampled: len(sample.Eval) < len(split.Eval)}
 		if s.Labeled && s.Name != "train" && f.adapter != "" {
 			s.overlap = s.Overlap(trainingOf(run, fsys, file, task, s.Template))
 		}

@@ -200,9 +200,9 @@ func (f *Flags) bindTraining() {
 		"evaluate every `N` steps; 0 evaluates every epoch and -1 never").Alias("eval-steps").DefaultText(fromRecipe)
 	g.Choice(&s.EvalSplit, "eval-split", "evaluate and select the best adapter on `SPLIT`: val or train",
 		"val", "validation", "train").DefaultText("val, if present")
-	g.Int(optional(f, "max-eval-samples", &s.MaxEvalSamples, 0), "max-eval-samples",
+	g.Int(&s.MaxEvalSamples, "max-eval-samples",
 		"evaluate a fixed random sample of `N` examples per task; 0 means all").
-		DefaultText("all, or as many as fit in a quarter of the job's time")
+		DefaultText("all")
 	flags.BindMetrics(g, &s.Metrics).DefaultText("the task's")
 	g.String(&s.MetricForBest, "metric-for-best", "select the best step by `METRIC`: a metric of the task, first "+
 		"(the task's first metric), mean or loss", cli.NotEmpty).DefaultText(fromRecipe).Alias("metric-for-best-model")

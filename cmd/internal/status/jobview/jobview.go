@@ -46,7 +46,11 @@ func Event(e *coordpb.ClusterEvent) string {
 
 // Score formats an evaluation's metrics, as in "accuracy 87.5, f1 80.1", or else its score.
 func Score(e *coordpb.JobEvaluation) string {
-	return cmp.Or(metricsText(e.Metrics), fmt.Sprintf("score %.1f", e.Score))
+	score := cmp.Or(metricsText(e.Metrics), fmt.Sprintf("score %.1f", e.Score))
+	if e.Sampled {
+		return score + " (sample)"
+	}
+	return score
 }
 
 // ToyNote accompanies the scores of a job on the embedded model or data.
@@ -119,22 +123,25 @@ func Baselines(j *coordpb.Job) string {
 	var parts []string
 	var trivial dataset.Baseline
 	if json.Unmarshal(j.Majority, &trivial) == nil && len(trivial.Metrics) > 0 {
-		parts = append(parts, trivial.Name+": "+metricsText(j.Majority))
+		parts = append(parts, BaselineName(j, trivial.Name)+": "+metricsText(j.Majority))
 	}
 	if text := metricsText(j.Untuned); text != "" {
-		parts = append(parts, UntunedName(j)+": "+text)
+		parts = append(parts, BaselineName(j, Untuned)+": "+text)
 	}
 	return strings.Join(parts, "; ")
 }
 
-// UntunedName says if the untuned model was scored on a sample. Such a score can differ by several
-// points from that on the whole split, which the best state has.
-func UntunedName(j *coordpb.Job) string {
+// Untuned names the baseline of the model without an adapter.
+const Untuned = "untuned model"
+
+// BaselineName adds to the name of a job's baseline if it was scored on a sample. Such a score can
+// differ by several points from that on the whole split.
+func BaselineName(j *coordpb.Job, name string) string {
 	var spec job.Spec
-	if json.Unmarshal(j.GetSpec(), &spec) == nil && spec.EvalSample > 0 {
-		return "untuned model, on a sample"
+	if json.Unmarshal(j.GetSpec(), &spec) == nil && spec.MaxEvalSamples > 0 {
+		return name + ", on a sample"
 	}
-	return "untuned model"
+	return name
 }
 
 // metricsText formats a JSON object of metrics. It returns "" if data is not one.

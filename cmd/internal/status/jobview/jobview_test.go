@@ -29,6 +29,7 @@ func TestBaselinesNameASample(t *testing.T) {
 	j := &coordpb.Job{Untuned: []byte(`{"f1a":71.4}`), Spec: []byte(`{"eval_examples":4848}`)}
 	assert.Equal(t, "untuned model: f1a 71.4", Baselines(j))
 
-	j.Spec = []byte(`{"eval_examples":4848,"eval_sample":500}`)
+	j.Spec = []byte(`{"eval_examples":500,"max_eval_samples":500}`)
 	assert.Equal(t, "untuned model, on a sample: f1a 71.4", Baselines(j))
+	assert.Equal(t, "score 50.0 (sample)", Score(&coordpb.JobEvaluation{Score: 50, Sampled: true}))
 }

@@ -24,9 +24,6 @@ type scoreRow struct {
 	name    string
 	metrics dataset.Metrics
 	loss    string
-	// rival holds, for a baseline, the best state's metrics on the same examples, unless they are
-	// the whole split.
-	rival dataset.Metrics
 }
 
 // writeScores prints the initial, best and final evaluations below the baselines, and warns if the
@@ -73,15 +70,6 @@ func writeScores(w io.Writer, res *outputs.Outcome) (err error) {
 				name = "best (fitted head)"
 			}
 			best = rowOf(name, e)
-
-			if res.UntunedEvaluation != nil && len(e.BaselineSampleMetrics) > 0 {
-				sample := outputs.EvalLine{Metrics: e.BaselineSampleMetrics, Examples: res.UntunedEvaluation.Examples}
-				part := rowOf(best.name, sample)
-				part.loss = ""
-				baselines[len(baselines)-1].rival = part.metrics
-				trained = append(trained, part)
-			}
-
 			trained = append(trained, best)
 			if len(e.Report) > 0 {
 				err = errors.Join(err, json.Unmarshal(e.Report, &report))
@@ -167,11 +155,7 @@ func warnIfNoGain(w io.Writer, best dataset.Metrics, baselines []scoreRow, res *
 
 	for _, b := range baselines {
 		v, ok := b.metrics.Get(m.Name)
-		ours, sampled := b.rival.Get(m.Name)
-		if !sampled {
-			ours = m.Value
-		}
-		if !ok || ours > v {
+		if !ok || m.Value > v {
 			continue
 		}
 

@@ -3,7 +3,6 @@ package summary
 import (
 	"bytes"
 	"encoding/json"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -72,27 +71,6 @@ func TestSummary(t *testing.T) {
 		"Warning: the best accuracy does not beat the untuned model",
 	} {
 		assert.Containsf(t, oneLine(text.String()), want, "the summary is\n%s", text.String())
-	}
-
-	// A sampled baseline is compared with the same examples, and not with the whole split's 87.5.
-	best := slices.IndexFunc(res.Evaluations, func(e outputs.EvalLine) bool { return int64(e.Step) == res.AdapterStep })
-	res.Settings.EvalExamples = 8
-	res.UntunedEvaluation.Examples = 4
-	res.Evaluations[best].Examples = 8
-
-	for _, c := range []struct {
-		untuned, trained string
-		warns            bool
-	}{{"90.00", "100.00", false}, {"75.00", "75.00", true}} {
-		res.UntunedEvaluation.Metrics = []byte(`{"accuracy":` + c.untuned + `}`)
-		res.Evaluations[best].BaselineSampleMetrics = []byte(`{"accuracy":` + c.trained + `}`)
-		text.Reset()
-		err := writeScores(&text, &res.Outcome)
-		rows := "best (step 20), sample of 4 " + c.trained + " best (step 20) 87.50"
-		got := oneLine(text.String())
-		require.NoErrorf(t, err, "%+v\n%s", c, text.String())
-		assert.Containsf(t, got, rows, "%+v\n%s", c, text.String())
-		assert.Equalf(t, c.warns, strings.Contains(got, "Warning"), "%+v\n%s", c, text.String())
 	}
 }
 

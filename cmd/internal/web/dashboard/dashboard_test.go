@@ -203,7 +203,7 @@ func TestScoreIsComparedWithTheStrongerBaseline(t *testing.T) {
 		baselines []baseline
 		beaten    bool
 	}{
-		`{"metric_for_best":"first","eval_sample":500}`: {
+		`{"metric_for_best":"first","max_eval_samples":500}`: {
 			"f1", []baseline{copied("f1", 86), {"untuned model, on a sample", "f1", 55}}, false,
 		},
 		`{"metric_for_best":"em"}`: {"em", []baseline{{"untuned model", "em", 9}, copied("em", 0)}, true},

@@ -171,7 +171,7 @@ func (v *view) baselines() (list []baseline) {
 	spec := v.comparedSpec()
 	trivial := parseScores(v.Job.GetMajority())
 	untuned := parseScores(v.Job.GetUntuned())
-	untuned.Name = jobview.UntunedName(v.Job)
+	untuned.Name = jobview.BaselineName(v.Job, jobview.Untuned)
 	for _, b := range []dataset.Baseline{untuned, trivial} {
 		if score, ok := spec.ScoreOf(b.Metrics); ok {
 			list = append(list, baseline{Name: b.Name, Metric: score.Name, Value: score.Value})

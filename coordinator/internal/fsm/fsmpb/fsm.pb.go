@@ -1038,11 +1038,10 @@ type EvaluationCommitted struct {
 	Report   []byte                 `protobuf:"bytes,10,opt,name=report,proto3" json:"report,omitempty"`    // A dataset.Report as JSON. It is retained only for the best evaluation.
 	// Set if this evaluates the best state on the whole split. It replaces that state's evaluation on
 	// a sample, whose score and loss it keeps for model selection.
-	Sample *Selection `protobuf:"bytes,11,opt,name=sample,proto3" json:"sample,omitempty"`
-	// The metrics of the untuned baseline's examples, if that is a sample and this is the whole split.
-	BaselineSampleMetrics []byte `protobuf:"bytes,12,opt,name=baseline_sample_metrics,json=baselineSampleMetrics,proto3" json:"baseline_sample_metrics,omitempty"`
-	unknownFields         protoimpl.UnknownFields
-	sizeCache             protoimpl.SizeCache
+	Sample        *Selection `protobuf:"bytes,11,opt,name=sample,proto3" json:"sample,omitempty"`
+	Sampled       bool       `protobuf:"varint,13,opt,name=sampled,proto3" json:"sampled,omitempty"` // The examples are only a sample of the split.
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *EvaluationCommitted) Reset() {
@@ -1152,11 +1151,11 @@ func (x *EvaluationCommitted) GetSample() *Selection {
 	return nil
 }
 
-func (x *EvaluationCommitted) GetBaselineSampleMetrics() []byte {
+func (x *EvaluationCommitted) GetSampled() bool {
 	if x != nil {
-		return x.BaselineSampleMetrics
+		return x.Sampled
 	}
-	return nil
+	return false
 }
 
 type Selection struct {
@@ -2113,7 +2112,7 @@ const file_fsm_proto_rawDesc = "" +
 	"generation\x12\x12\n" +
 	"\x04step\x18\x02 \x01(\x03R\x04step\x12\x16\n" +
 	"\x06digest\x18\x03 \x01(\fR\x06digest\x12\x12\n" +
-	"\x04size\x18\x04 \x01(\x03R\x04size\"\xe8\x02\n" +
+	"\x04size\x18\x04 \x01(\x03R\x04size\"\xca\x02\n" +
 	"\x13EvaluationCommitted\x12\x12\n" +
 	"\x04step\x18\x01 \x01(\x03R\x04step\x12\x14\n" +
 	"\x05split\x18\x02 \x01(\tR\x05split\x12\x12\n" +
@@ -2126,8 +2125,8 @@ const file_fsm_proto_rawDesc = "" +
 	"\auntuned\x18\t \x01(\bR\auntuned\x12\x16\n" +
 	"\x06report\x18\n" +
 	" \x01(\fR\x06report\x12-\n" +
-	"\x06sample\x18\v \x01(\v2\x15.dpt.fsm.v1.SelectionR\x06sample\x126\n" +
-	"\x17baseline_sample_metrics\x18\f \x01(\fR\x15baselineSampleMetrics\"5\n" +
+	"\x06sample\x18\v \x01(\v2\x15.dpt.fsm.v1.SelectionR\x06sample\x12\x18\n" +
+	"\asampled\x18\r \x01(\bR\asampled\"5\n" +
 	"\tSelection\x12\x14\n" +
 	"\x05score\x18\x01 \x01(\x01R\x05score\x12\x12\n" +
 	"\x04loss\x18\x02 \x01(\x01R\x04loss\"2\n" +
