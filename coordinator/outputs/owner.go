@@ -59,20 +59,19 @@ func Claim(dir string) (release func(), err error) {
 // written returns the list of the files that runs have written to dir.
 func written(dir string) owned.Dir { return owned.In(dir, "run") }
 
-// journals are the outputs whose digests are never recorded. A crash can leave them with a partial
-// line, and every start repairs them from the log. job.json is last, because takeOver removes it
-// last.
-var journals = []string{"tensorboard/" + tensorboard.FileName, "metrics.jsonl", "job.json"}
+// journals are the outputs that a job appends to. They stay reserved while it runs, because a crash
+// can leave them with a partial line, and every start repairs them from the log.
+var journals = []string{"tensorboard/" + tensorboard.FileName, "metrics.jsonl"}
 
-// sealedOutputs returns the job's other outputs.
-func sealedOutputs(j *job.Handle) []string {
-	return slices.Concat(j.Results, []string{"eval.jsonl", "trainer_state.json"})
+// namesOf returns all outputs of a job.
+func namesOf(j *job.Handle) []string {
+	return slices.Concat(journals, []string{"job.json", "eval.jsonl", "trainer_state.json"}, j.Results)
 }
 
 // CheckFiles returns an [*owned.ForeignError] if one of the job's outputs would replace a file in
 // dir that no run has written.
 func CheckFiles(dir string, j *job.Handle) error {
-	return written(dir).Check(slices.Concat(journals, sealedOutputs(j))...)
+	return written(dir).Check(namesOf(j)...)
 }
 
 // IsWritten reports whether a run in dir has written path, or a file below it.
@@ -147,10 +146,11 @@ func CheckOwner(dir, jobID string) error {
 		dir, ErrOtherOutputs, other.JobID, other.Settings.Task, other.Status, other.Step)
 }
 
-// takeOver claims dir for a job. It removes stale temporary files and another job's outputs, unless
+// takeOver claims the directory. It removes stale temporary files and another job's outputs, unless
 // those have results and overwrite is not set. The caller must hold the lock.
-func takeOver(dir string, j *job.Handle, jobID string, overwrite bool, metrics *os.File) error {
-	if err := CheckFiles(dir, j); err != nil {
+func (w *writer) takeOver(jobID string, overwrite bool) error {
+	dir := w.dir
+	if err := CheckFiles(dir, w.job); err != nil {
 		return err
 	}
 	other, err := OtherOwner(dir, jobID)
@@ -162,16 +162,15 @@ func takeOver(dir string, j *job.Handle, jobID string, overwrite bool, metrics *
 		if err := CheckOwner(dir, jobID); err != nil && !overwrite {
 			return err
 		}
-		if err := removeOutputs(dir, metrics); err != nil {
+		if err := w.removeOutputs(); err != nil {
 			return fmt.Errorf("output directory: %w", err)
 		}
 	}
 
-	names := slices.Concat(journals, sealedOutputs(j))
-	if err := written(dir).Reserve(names...); err != nil {
+	if err := w.files.ReserveInPlace(journals...); err != nil {
 		return fmt.Errorf("output directory: %w", err)
 	}
-	for _, sub := range directoriesOf(names) {
+	for _, sub := range directoriesOf(namesOf(w.job)) {
 		if err := fsutil.RemoveTempFiles(filepath.Join(dir, sub)); err != nil {
 			return fmt.Errorf("output directory: %w", err)
 		}
@@ -181,17 +180,20 @@ func takeOver(dir string, j *job.Handle, jobID string, overwrite bool, metrics *
 
 // removeOutputs removes the files of the previous job. job.json goes last: after a crash without
 // it, the next job would take the remaining metrics for its own.
-func removeOutputs(dir string, metrics *os.File) error {
-	names, err := written(dir).Names()
+func (w *writer) removeOutputs() error {
+	names, err := w.files.Names()
 	if err != nil {
 		return err
 	}
-	if err := metrics.Truncate(0); err != nil { // The file stays, because it holds the lock.
+	if err := w.files.ReserveInPlace("metrics.jsonl"); err != nil {
+		return err
+	}
+	if err := w.metrics.Truncate(0); err != nil { // The file stays, because it holds the lock.
 		return err
 	}
 
 	names = slices.DeleteFunc(names, func(name string) bool { return name == "metrics.jsonl" || name == "job.json" })
-	return written(dir).Remove(append(names, "job.json")...)
+	return w.files.Remove(append(names, "job.json")...)
 }
 
 func directoriesOf(names []string) (dirs []string) {

@@ -148,10 +148,6 @@ func (r *recorder) close() error {
 	if r.writer == nil {
 		return nil
 	}
-	if r.work.Err() != nil {
-		// An abandoned export may still replace a file, which would then look like the user's edit.
-		return r.writer.close()
-	}
 	return errors.Join(r.writer.seal(), r.writer.close())
 }
 
@@ -370,7 +366,8 @@ func (r *recorder) recordEvaluations(s jobState) error {
 	if n == r.evaluations && !s.finished { // The last entry may replace an evaluation.
 		return nil
 	}
-	if err := r.writer.writeEvaluations(s.evaluations); err != nil {
+	write := func() error { return r.writer.writeEvaluations(s.evaluations) }
+	if err := r.writer.rewrite(write, "eval.jsonl", "trainer_state.json"); err != nil {
 		return err
 	}
 
@@ -421,16 +418,19 @@ func (r *recorder) recordEnd(ctx context.Context, s jobState) (done bool, err er
 }
 
 // writeJobFile writes job.json, but never a final status before the other outputs are durable.
-func (r *recorder) writeJobFile() (err error) {
-	write := func(m *fsm.Machine) {
-		if r.durable || !m.Over() {
-			err = r.writer.writeJobFile(m, &r.opts, r.stopping)
+func (r *recorder) writeJobFile() error {
+	write := func() (err error) {
+		found := r.view(func(m *fsm.Machine) {
+			if r.durable || !m.Over() {
+				err = r.writer.writeJobFile(m, &r.opts, r.stopping)
+			}
+		})
+		if !found {
+			return errCompacted
 		}
+		return err
 	}
-	if found := r.view(write); !found {
-		return errCompacted
-	}
-	return err
+	return r.writer.rewrite(write, "job.json", "trainer_state.json")
 }
 
 // view calls f with the job's state machine, which is either the current one or an archive. It

@@ -60,7 +60,7 @@ func (r *recorder) refreshAdapter() error {
 		return nil
 	}
 
-	err := r.export(best, false)
+	err := r.replaceResults(func() error { return r.export(best, false) })
 	if errors.Is(err, errTooSlow) || errors.Is(err, blobs.ErrCorrupt) || errors.Is(err, blobs.ErrMissing) {
 		r.opts.Logger.Warn("best adapter not written yet", "step", best.step, "reason", err)
 		return nil
@@ -94,10 +94,12 @@ func (r *recorder) writeResults(ctx context.Context) error {
 			continue
 		}
 
-		err := r.export(last, true)
-		if err == nil {
-			err = r.export(best, false)
-		}
+		err := r.replaceResults(func() error {
+			if err := r.export(last, true); err != nil {
+				return err
+			}
+			return r.export(best, false)
+		})
 		if _, diverged := errors.AsType[*numeric.Error](err); diverged {
 			// No step follows that could fail the job, and a restart would find the same parameters.
 			return fault.Permanent(fmt.Errorf("%w; %s", err, numeric.DivergedRemedy))
@@ -107,6 +109,18 @@ func (r *recorder) writeResults(ctx context.Context) error {
 		}
 		r.opts.Logger.Error("results not written yet", "reason", err)
 	}
+}
+
+// replaceResults renames the results that the user has edited aside, calls write, and seals them.
+func (r *recorder) replaceResults(write func() error) error {
+	if err := r.writer.files.Reserve(r.job.Results...); err != nil {
+		return err
+	}
+	err := write()
+	if errors.Is(err, errTooSlow) {
+		return err // An abandoned export may still replace a file, which would then look like an edit.
+	}
+	return cmp.Or(err, r.writer.files.Seal(r.job.Results...))
 }
 
 // export writes a local state as the job's best or final result.

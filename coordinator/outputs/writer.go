@@ -21,6 +21,7 @@ import (
 // writer writes one job's files. It is not safe for concurrent use.
 type writer struct {
 	dir         string
+	files       owned.Dir
 	job         *job.Handle
 	metrics     *os.File
 	size        int64    // The length of metrics.jsonl through its last complete line.
@@ -45,7 +46,7 @@ func openWriter(o *Options, j *job.Handle, jobID string, committed ids.Step) (_ 
 	}
 
 	held, err := lock(path)
-	w := &writer{lock: held, dir: dir, job: j, metrics: file, adapterStep: -1}
+	w := &writer{lock: held, dir: dir, files: written(dir).WithLogger(o.Logger), job: j, metrics: file, adapterStep: -1}
 	defer func() {
 		if err != nil {
 			file.Close()
@@ -56,7 +57,7 @@ func openWriter(o *Options, j *job.Handle, jobID string, committed ids.Step) (_ 
 	if err != nil {
 		return nil, fmt.Errorf("output directory %s: %w", dir, err)
 	}
-	if err := takeOver(dir, j, jobID, o.Overwrite, file); err != nil {
+	if err := w.takeOver(jobID, o.Overwrite); err != nil {
 		return nil, err
 	}
 
@@ -124,9 +125,26 @@ func (w *writer) readLines(committed ids.Step) error {
 // sync flushes the append-only files to disk. All others are synced when they are written.
 func (w *writer) sync() error { return errors.Join(w.metrics.Sync(), w.trackers.events.Sync()) }
 
-// seal records the digests of the outputs, so that a later start notices if the user has edited
-// one.
-func (w *writer) seal() error { return written(w.dir).Seal(sealedOutputs(w.job)...) }
+// seal records the digest of the metrics, so that a later start notices if the user has edited them.
+// They must be on disk, or a loss of power would look like an edit.
+func (w *writer) seal() error {
+	if err := w.metrics.Sync(); err != nil {
+		return err
+	}
+	return w.files.Seal("metrics.jsonl")
+}
+
+// rewrite replaces small files by calling write. They are sealed between writes, so that an edit
+// survives even while the job runs. They never disappear, because other commands read them.
+func (w *writer) rewrite(write func() error, names ...string) error {
+	if err := w.files.ReserveInPlace(names...); err != nil {
+		return err
+	}
+	if err := write(); err != nil {
+		return err
+	}
+	return w.files.Seal(names...)
+}
 
 func (w *writer) close() error {
 	return errors.Join(w.metrics.Close(), w.trackers.close(), w.lock.Close())
@@ -153,7 +171,7 @@ func (w *writer) writeStep(r fsm.StepRecord, examples []string) error {
 	return w.trackers.step(l)
 }
 
-// writeEvaluations rewrites eval.jsonl.
+// writeEvaluations rewrites eval.jsonl and trainer_state.json.
 func (w *writer) writeEvaluations(all []fsm.Evaluation) error {
 	var buf bytes.Buffer
 	for i, e := range all {
@@ -176,7 +194,10 @@ func (w *writer) writeEvaluations(all []fsm.Evaluation) error {
 	if err := fsutil.WriteFileAtomic(filepath.Join(w.dir, "eval.jsonl"), buf.Bytes()); err != nil {
 		return err
 	}
-	return w.trackers.evaluate(all)
+	if err := w.trackers.evaluate(all); err != nil {
+		return err
+	}
+	return w.trackers.writeState()
 }
 
 // writeJobFile writes job.json and trainer_state.json. If stopping is set, a running job is

@@ -156,11 +156,12 @@ func TestRestartKeepsTheUsersFiles(t *testing.T) {
 	assert.Subset(t, readTree(t, "."), users)
 
 	// A refused start leaves the previous run as it was.
-	plantFile(t, ".", "adapter/README.md")
+	require.NoError(t, os.Rename("dpt_run_files.json", "list"))
 	refused := startProgram(t, []string{"dpt", "train", "--steps", "1", "--overwrite"}, job)
 	assert.Equal(t, cli.ExitPermanent, refused.wait())
-	assert.Contains(t, refused.log.String(), "adapter/README.md is in the way")
-	testutil.RemoveFile(t, "adapter/README.md")
+	assert.Contains(t, refused.log.String(), "adapter/README.md")
+	assert.Contains(t, refused.log.String(), "also copy its dpt_run_files.json")
+	require.NoError(t, os.Rename("list", "dpt_run_files.json"))
 	again := startProgram(t, []string{"dpt", "train", "--steps", "2"}, job)
 	assert.Equal(t, cli.ExitDone, again.wait())
 	assert.Contains(t, again.log.String(), "had already finished")
