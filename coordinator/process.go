@@ -48,7 +48,13 @@ func Run(ctx context.Context, cfg Config) (*Result, error) {
 		return nil, err
 	}
 	err = p.run(ctx)
-	if closeErr := start(p.node.Close).waitForDisk(err); closeErr != nil && err == nil {
+
+	// A refused start takes no snapshot, which would delete the older ones of a state that it has not used.
+	closeLog := p.node.Close
+	if _, refused := errors.AsType[*LoadError](err); refused {
+		closeLog = p.node.Stop
+	}
+	if closeErr := start(closeLog).waitForDisk(err); closeErr != nil && err == nil {
 		err = fmt.Errorf("close the raft log in %s: %w", cfg.StateDir, closeErr)
 	}
 	return p.result(ctx, err)
@@ -78,6 +84,7 @@ func open(cfg *Config) (_ *process, err error) {
 			StartProcess:  cfg.StartJobProcess,
 			OnStage:       p.status.SetStage,
 			CommittedSpec: p.committedSpec,
+			Trained:       p.trained,
 			FindModel:     cfg.FindModel,
 			FindData:      cfg.FindData,
 		}
@@ -137,19 +144,34 @@ func open(cfg *Config) (_ *process, err error) {
 	return p, nil
 }
 
-// committedSpec returns the spec of a running job or of a queued job's checkpoint, or nil.
+// committedSpec implements job.Cache.CommittedSpec.
 func (p *process) committedSpec(id string) (spec []byte) {
+	p.viewJob(id, func(m *fsm.Machine) { spec = m.Spec() })
+	return spec
+}
+
+// trained implements job.Cache.Trained.
+func (p *process) trained(id string) (trained *job.Trained) {
+	p.viewJob(id, func(m *fsm.Machine) {
+		if m.Step() > 0 {
+			trained = &job.Trained{Spec: m.Spec(), Dir: p.cfg.policy().OutputDir(p.cfg.Out, m.Request().Name)}
+		}
+	})
+	return trained
+}
+
+// viewJob calls f with the state of the current job or of a queued job's checkpoint, if it has the ID.
+func (p *process) viewJob(id string, f func(m *fsm.Machine)) {
 	p.node.View(func(m *fsm.Machine) {
 		if m.JobID() == id {
-			spec = m.Spec()
+			f(m)
 		}
 		for _, q := range m.Queue() {
 			if q.ID == id && q.Checkpoint() != nil {
-				spec = q.Checkpoint().Spec()
+				f(q.Checkpoint())
 			}
 		}
 	})
-	return spec
 }
 
 // record starts the standalone job, if any, and writes the outputs of all jobs.

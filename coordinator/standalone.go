@@ -5,7 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
+	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -170,7 +172,7 @@ func (o *ownJob) load(ctx context.Context) (err error) {
 	}
 	read := job.Load
 	if f := o.previous; f != nil && f.Request != nil && !cfg.Overwrite && f.HasSteps(cfg.Out) {
-		read = job.Reload
+		read = o.reload
 		s.KeepEvalSamples(f.Settings)
 	}
 
@@ -188,7 +190,7 @@ func (o *ownJob) load(ctx context.Context) (err error) {
 	}
 
 	// This precedes any change of the log, so that a refused start leaves the previous job resumable.
-	if err := checkOutputs(cfg.Out, s, j.Handle()); err != nil {
+	if err := checkOutputs(cfg.Out, j); err != nil {
 		return &LoadError{err}
 	}
 
@@ -197,10 +199,19 @@ func (o *ownJob) load(ctx context.Context) (err error) {
 	return o.request.MakeAbsolute()
 }
 
+// reload loads the job of the previous run, which has steps. Another initial adapter than that run's
+// is read, so that the comparison of the specs can refuse it.
+func (o *ownJob) reload(s job.Settings, logger *slog.Logger) (*job.Job, error) {
+	if init, err := filepath.Abs(s.Init); err != nil || init != o.previous.Request.Init {
+		return job.Reload(s, nil, logger)
+	}
+	return job.Reload(s, &job.Trained{Spec: o.previous.Settings.Canonical(), Dir: o.cfg.Out}, logger)
+}
+
 // checkOutputs returns an error if the job's outputs in dir would replace a file of the user, or
 // one of the job's own inputs, which it reads again at every restart.
-func checkOutputs(dir string, s job.Settings, j *job.Handle) error {
-	for _, input := range []string{s.Model, s.Init} {
+func checkOutputs(dir string, j *job.Job) error {
+	for _, input := range []string{j.ModelPath, j.InitPath} {
 		if input == "" {
 			continue
 		}
@@ -213,7 +224,7 @@ func checkOutputs(dir string, s job.Settings, j *job.Handle) error {
 				"another output directory", input, dir)
 		}
 	}
-	return outputs.CheckFiles(dir, j)
+	return outputs.CheckFiles(dir, j.Handle())
 }
 
 // pinModel returns NAME@COMMIT if the job in the log was started on the same hub model, even if

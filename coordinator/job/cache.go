@@ -67,6 +67,8 @@ type Cache struct {
 	// CommittedSpec, if not nil, returns the spec with which a job has started, or nil. Such a job
 	// keeps its model revision, and is unavailable while its files are invalid or differ.
 	CommittedSpec func(id string) []byte
+	// Trained, if not nil, describes a job that has committed a step, and returns nil for any other.
+	Trained func(id string) *Trained
 
 	mu     sync.Mutex
 	latest *load            // latest is the cached job, or nil.
@@ -226,7 +228,11 @@ func (c *Cache) run(life context.Context, l *load, id string, request, spec []by
 	if c.OnStage != nil {
 		life = stage.With(life, c.OnStage)
 	}
-	l.job, l.err = c.read(life, request, spec)
+	var trained *Trained
+	if c.Trained != nil {
+		trained = c.Trained(id)
+	}
+	l.job, l.err = c.read(life, request, spec, trained)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.loads[id] == l {
@@ -240,12 +246,16 @@ func (c *Cache) run(life context.Context, l *load, id string, request, spec []by
 }
 
 // read loads the job for a request. Its process lives until ctx is canceled.
-func (c *Cache) read(ctx context.Context, request, spec []byte) (*Handle, error) {
+func (c *Cache) read(ctx context.Context, request, spec []byte, trained *Trained) (*Handle, error) {
 	s, err := ParseRequest(request)
 	if err != nil {
 		return nil, err
 	}
-	if err := s.CheckRoots(c.Roots); err != nil {
+	needed := s
+	if trained != nil {
+		needed.Init = ""
+	}
+	if err := needed.CheckRoots(c.Roots); err != nil {
 		return nil, err
 	}
 
@@ -283,10 +293,10 @@ func (c *Cache) read(ctx context.Context, request, spec []byte) (*Handle, error)
 
 	stage.Report(ctx, "reading the model and the data")
 	if c.StartProcess != nil {
-		return startProcess(ctx, c.StartProcess, LoadCall{mustMarshal(s), roots, spec != nil}, c.Logger)
+		return startProcess(ctx, c.StartProcess, LoadCall{mustMarshal(s), roots, spec != nil, trained}, c.Logger)
 	}
 
-	j, err := loadFiles(roots, s, spec != nil, c.Logger)
+	j, err := loadFiles(roots, s, spec != nil, trained, c.Logger)
 	if err != nil {
 		return nil, err
 	}
@@ -311,7 +321,9 @@ func (c *Cache) findModel(ctx context.Context, model string, isHubModel bool) (d
 }
 
 // loadFiles loads a submitted job. A panic in a parser fails the job instead of the process.
-func loadFiles(roots fsutil.Roots, s Settings, started bool, logger *slog.Logger) (j *Job, err error) {
+func loadFiles(
+	roots fsutil.Roots, s Settings, started bool, trained *Trained, logger *slog.Logger,
+) (j *Job, err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = redact.Contents("one of its files", fmt.Errorf("its files cannot be read: %v", p))
@@ -321,7 +333,7 @@ func loadFiles(roots fsutil.Roots, s Settings, started bool, logger *slog.Logger
 
 	// The job passed CheckFiles when it was submitted, so a failure means that files have vanished.
 	missing := s.CheckFiles(roots) != nil
-	j, err = loadIn(roots, s, started, logger)
+	j, err = loadIn(roots, s, started, trained, logger)
 	if err != nil && missing {
 		return nil, UnavailableError{err}
 	}

@@ -45,7 +45,7 @@ func (l *loader) initialize() error {
 		}
 	}
 
-	l.Spec.InitDigest = l.InitialBlob.Digest.String()
+	l.Spec.InitDigest = cmp.Or(l.initDigest, l.InitialBlob.Digest.String())
 	return nil
 }
 
@@ -55,6 +55,10 @@ func (l *loader) initialParameters() (params []float32, err error) {
 	if s.Init == "" {
 		return l.Adapter.Init(s.Options, start)
 	}
+	if l.trained != nil {
+		return make([]float32, l.Adapter.Size()), nil // The log ignores the initial state of a resumed job.
+	}
+
 	start.Saved = l.saved
 	params, err = l.Adapter.Init(s.Options, start)
 	if err != nil {
@@ -64,8 +68,15 @@ func (l *loader) initialParameters() (params []float32, err error) {
 }
 
 func (l *loader) readInitial() (err error) {
-	if l.settings.Init != "" {
+	switch {
+	case l.settings.Init == "":
+	case l.trained == nil:
+		l.InitPath = l.settings.Init
 		l.saved, err = l.savedAdapter()
+	default:
+		var targets string
+		l.initDigest, targets, err = l.trained.initialParts()
+		l.settings.LoRATargets = cmp.Or(l.settings.LoRATargets, targets)
 	}
 	return redact.Contents("initial adapter "+l.settings.Init, err)
 }

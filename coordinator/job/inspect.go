@@ -61,6 +61,7 @@ type Description struct {
 // SavedAdapter describes the adapter from which a job starts.
 type SavedAdapter struct {
 	adapter.Shape
+	Name       string // Name is the path or the name on the hub by which the user chose it.
 	Path       string // Path is the adapter itself, even if it was named by its run directory.
 	Model      string // Model is the base model's directory or name on the hub, if that is recorded.
 	FineTuned  bool   // FineTuned is set for a whole model, which is not an adapter.

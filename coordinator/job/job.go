@@ -55,6 +55,7 @@ type Job struct {
 	Periodic    *EvalSet     // Periodic is Eval, or the sample of it on which the best state is chosen.
 	Untuned     *EvalSet     // Untuned is the input of the untuned baseline, or nil.
 	Initial     *optim.State // Initial is the trainer state at step 0.
+	InitPath    string       // InitPath is the adapter from which that state was read, or empty.
 
 	started bool // started is set if the job has been loaded before; see [Reload].
 

@@ -23,27 +23,32 @@ import (
 
 // Load validates the settings and reads the model, tokenizer, data and initial adapter that they
 // refer to.
-func Load(s Settings, logger *slog.Logger) (*Job, error) { return loadIn(nil, s, false, logger) }
+func Load(s Settings, logger *slog.Logger) (*Job, error) { return loadIn(nil, s, false, nil, logger) }
 
 // Reload is like Load for a job that has started. It skips the checks and the advice that read many
-// examples, so the caller must compare the result's spec with the one that has passed them.
-func Reload(s Settings, logger *slog.Logger) (*Job, error) { return loadIn(nil, s, true, logger) }
+// examples, so the caller must compare the result's spec with the one that has passed them. If
+// trained is not nil, the initial state of a job with an initial adapter is only a placeholder.
+func Reload(s Settings, trained *Trained, logger *slog.Logger) (*Job, error) {
+	return loadIn(nil, s, true, trained, logger)
+}
 
 // loader builds a Job in stages. It holds the intermediate results that the job does not keep.
 type loader struct {
 	*Job
-	settings Settings
-	logger   *slog.Logger
-	model    *checkpoint.Model
-	arch     nn.Architecture
-	train    *training
-	saved    adapter.File // saved is the initial adapter, if there is one.
+	settings   Settings
+	logger     *slog.Logger
+	model      *checkpoint.Model
+	arch       nn.Architecture
+	train      *training
+	saved      adapter.File // saved is the initial adapter, if there is one.
+	trained    *Trained     // trained may be nil.
+	initDigest string       // initDigest is set instead of saved if the job is trained.
 
 	tokenizerDir fs.FS // tokenizerDir is set if the initial adapter supplies the vocabulary.
 }
 
 // loadIn implements Load and, if started is set, Reload.
-func loadIn(roots fsutil.Roots, s Settings, started bool, logger *slog.Logger) (*Job, error) {
+func loadIn(roots fsutil.Roots, s Settings, started bool, trained *Trained, logger *slog.Logger) (*Job, error) {
 	if err := s.Validate(); err != nil {
 		return nil, err
 	}
@@ -54,7 +59,7 @@ func loadIn(roots fsutil.Roots, s Settings, started bool, logger *slog.Logger) (
 	}
 	defer m.Close()
 
-	l := &loader{Job: &Job{Info: Info{Roots: roots}, started: started}, settings: s, model: m}
+	l := &loader{Job: &Job{Info: Info{Roots: roots}, started: started}, settings: s, model: m, trained: trained}
 	notices := recordingHandler{records: &l.Notices, onlyPublic: true}
 	l.logger = slog.New(slog.NewMultiHandler(logger.Handler(), notices))
 
@@ -128,13 +133,9 @@ func (l *loader) inheritTokenizer() error {
 		return nil
 	}
 
-	saved, err := adapter.ReadIn(l.Roots, s.Init)
+	trained, err := l.inheritedTokenization()
 	if err != nil {
 		return redact.Contents("initial adapter "+s.Init, err)
-	}
-	trained, err := saved.Tokenization(l.Tokenizer, false)
-	if err != nil {
-		return redact.Contents("initial adapter "+s.Init, fmt.Errorf("initial adapter %s: %w", s.Init, err))
 	}
 
 	l.Tokenizer = trained.Tokenizer
@@ -167,7 +168,7 @@ func (l *loader) checkTokenizer() error {
 	return nil
 }
 
-// applyModelLimits and loadExamples are the only stages that change the settings.
+// applyModelLimits, loadExamples and readInitial are the only stages that change the settings.
 func (l *loader) applyModelLimits() (err error) {
 	l.settings, err = l.settings.constrainedBy(familyOf(l.Model), l.lengthLimit())
 	return err

@@ -34,7 +34,8 @@ func Serve(conn io.ReadWriteCloser, memory int64) {
 type LoadCall struct {
 	Settings []byte // Settings is JSON, in which all names have been resolved to paths.
 	Roots    fsutil.Roots
-	Started  bool // Started skips the checks and the advice that precede a job's start.
+	Started  bool     // Started skips the checks and the advice that precede a job's start.
+	Trained  *Trained // Trained may be nil.
 }
 
 // InspectCall asks a process to run [Inspect]. It is exported only for package net/rpc.
@@ -72,7 +73,7 @@ func (s *Service) load(c *LoadCall, r *Reply, logger *slog.Logger) (err error) {
 	if err := settings.UnmarshalJSON(c.Settings); err != nil {
 		return err
 	}
-	s.job, err = loadFiles(c.Roots, settings, c.Started, logger)
+	s.job, err = loadFiles(c.Roots, settings, c.Started, c.Trained, logger)
 	if err != nil {
 		return err
 	}

@@ -104,6 +104,10 @@ type Settings struct {
 	MaxEvalSamples int `json:",omitempty"`
 	// FitEvalSamples lets a job with EvalCount also choose a smaller EvalSample to stay within that quarter.
 	FitEvalSamples bool `json:",omitempty"`
+
+	// InitialAdapter describes Init as it was when these settings were resolved, so that repeating the
+	// command resolves the same ones. It may be nil.
+	InitialAdapter *SavedAdapter `json:",omitempty"`
 }
 
 // AdapterConfig and OptimizerConfig name the components' configs where they are embedded.

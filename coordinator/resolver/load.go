@@ -43,6 +43,9 @@ type Loader struct {
 	InspectRemote func(ctx context.Context, files job.Files) (job.Description, error)
 	// WarnUnused reports a choice that has no effect. By default, Logger receives a warning.
 	WarnUnused func(name, reason string)
+	// Continued holds the settings of the trained run that the request continues, or is nil. If both
+	// name the same initial adapter, it is not read, because it may have changed or be gone.
+	Continued *job.Settings
 }
 
 func (l Loader) logger() *slog.Logger { return cmp.Or(l.Logger, slog.New(slog.DiscardHandler)) }
@@ -54,10 +57,6 @@ func (l Loader) Load(ctx context.Context, request Request) (*Resolved, error) {
 	var err error
 	request.Data = job.DataURL(request.Data)
 	if request.Init != "" {
-		request.Init, err = hub.LocateAdapter(ctx, request.Init, l.logger(), nil)
-		if err != nil {
-			return nil, fmt.Errorf("initial adapter: %w", err)
-		}
 		inputs.Initial, err = l.initialAdapter(ctx, request.Init)
 		if err != nil {
 			return nil, err
@@ -159,7 +158,17 @@ func (l Loader) Family(ctx context.Context, model string) (job.Family, error) {
 	return description.Family, nil
 }
 
-func (l Loader) initialAdapter(ctx context.Context, path string) (*job.SavedAdapter, error) {
+func (l Loader) initialAdapter(ctx context.Context, name string) (*job.SavedAdapter, error) {
+	if run := l.Continued; run != nil && run.InitialAdapter != nil && run.InitialAdapter.Name == name {
+		recorded := *run.InitialAdapter
+		recorded.Path = run.Init
+		return &recorded, nil
+	}
+
+	path, err := hub.LocateAdapter(ctx, name, l.logger(), nil)
+	if err != nil {
+		return nil, fmt.Errorf("initial adapter: %w", err)
+	}
 	description, err := l.inspect(ctx, job.Files{Adapter: path})
 	if err != nil {
 		return nil, &AdapterError{err}
@@ -168,6 +177,7 @@ func (l Loader) initialAdapter(ctx context.Context, path string) (*job.SavedAdap
 		const want = "an adapter, but it is a fine-tuned model; pass it as the model"
 		return nil, &setting.Error{Name: "init", Found: path, Want: want}
 	}
+	description.Adapter.Name = name
 	return description.Adapter, nil
 }
 

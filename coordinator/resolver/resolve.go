@@ -246,6 +246,7 @@ func (r *resolver) resolvePrompt(dim int) {
 	method, _ := prompt.Lookup(r.Method) // A method without a prompt gets the zero value.
 
 	r.Init = pick(r, "init", r.initialPath())
+	r.InitialAdapter = r.initial
 	r.InitText = pick(r, "init-text", chosen(request.InitText))
 	defaultStd := r.InitStd
 	r.InitStd = pick(r, "init-std", chosen(request.InitStd), because(defaultStd, FromDefault))

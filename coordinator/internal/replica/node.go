@@ -60,10 +60,10 @@ func (n *Node) Close() error {
 	n.stopCompaction()
 	healthy := n.log.err() == nil && n.machine.err() == nil && !n.Stopped()
 	if !healthy {
-		return n.stop()
+		return n.Stop()
 	}
 
-	if err := errors.Join(n.compact(context.Background(), n.broken), n.stop()); err != nil {
+	if err := errors.Join(n.compact(context.Background(), n.broken), n.Stop()); err != nil {
 		return err
 	}
 	if n.ownsLog {
@@ -74,8 +74,8 @@ func (n *Node) Close() error {
 	return nil
 }
 
-// stop stops the replica without taking a snapshot.
-func (n *Node) stop() error {
+// Stop stops the replica without taking a snapshot.
+func (n *Node) Stop() error {
 	var err error
 	n.stopCompaction()
 	if n.stopTasks != nil {

@@ -149,7 +149,7 @@ func Open(
 	n.monitor.node = n
 	defer func() {
 		if err != nil {
-			err = errors.Join(err, n.stop())
+			err = errors.Join(err, n.Stop())
 		}
 	}()
 

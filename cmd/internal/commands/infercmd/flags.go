@@ -4,12 +4,17 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/flags/models"
 	"github.com/dptune/dpt/dataset/tokenizer"
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/hub"
@@ -75,6 +80,10 @@ func (f *pipelineFlags) defaultModel(path string) error {
 	}
 	base, err := adapter.BaseModel(path)
 	f.model = hub.NameOf(base)
+	if _, missing := os.Stat(f.model); filepath.IsAbs(f.model) && errors.Is(missing, fs.ErrNotExist) {
+		return fault.Permanent(fmt.Errorf("%s was trained on the model in %s, which no longer exists; pass its "+
+			"new path as --model", path, f.model))
+	}
 	return err
 }
 

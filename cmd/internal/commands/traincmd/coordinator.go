@@ -10,6 +10,8 @@ import (
 	"github.com/dptune/dpt/cmd/internal/localworkers"
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/auth"
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/coordinator/resolver"
 	"github.com/dptune/dpt/internal/sysmem"
 	"github.com/dptune/dpt/worker/launch"
@@ -28,13 +30,28 @@ func build(bind binder) *cli.Command {
 			return err
 		}
 
-		resolve := func() (*resolver.Resolved, error) { return jobFlags.Resolve(ctx, log.Logger(std.Err), std.Err) }
+		out := cfg.Out
+		resolve := func() (*resolver.Resolved, error) {
+			if out != "" && !cfg.Overwrite && !o.dryRun {
+				jobFlags.Continued = trainedSettings(out)
+			}
+			return jobFlags.Resolve(ctx, log.Logger(std.Err), std.Err)
+		}
 		if o.dryRun {
 			return o.estimate(ctx, resolve, log, std)
 		}
 		return o.run(ctx, cmd, resolve, &cfg, log, std)
 	}
 	return cmd
+}
+
+// trainedSettings returns the settings of the run in dir if it has a step, and otherwise nil.
+func trainedSettings(dir string) *job.Settings {
+	run, _ := outputs.ReadJobFile(dir) // The coordinator reports an error.
+	if run == nil || !run.HasSteps(dir) {
+		return nil
+	}
+	return run.Request
 }
 
 // run completes cfg, runs the coordinator, and prints the result of a standalone job.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
 	"os"
 	"path/filepath"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags/security"
+	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/coordinator/resolver"
@@ -87,7 +89,12 @@ func ResumeRun(ctx context.Context, dir string, r ResumeOptions, std cli.IO) err
 
 	o.resumes = cli.Invocation("dpt resume", dir)
 	resolve := func() (*resolver.Resolved, error) { return resolved, nil }
-	return o.run(ctx, cmd, resolve, &cfg, log.For(std.Err), std)
+	err = o.run(ctx, cmd, resolve, &cfg, log.For(std.Err), std)
+	if errors.Is(err, fs.ErrNotExist) && errors.As(err, new(*coordinator.LoadError)) {
+		return fmt.Errorf("%w; if the model or the data has moved, repeat the %s command with the new paths and "+
+			"--resume", err, cmd.Name)
+	}
+	return err
 }
 
 // readResumable reads the job.json of a standalone run that still has its state, and applies r to

@@ -106,6 +106,7 @@ func (f *Flags) sharedRequest() (resolver.Request, error) {
 
 func (f *Flags) loader(log *slog.Logger, w io.Writer) resolver.Loader {
 	return resolver.Loader{
+		Continued:     f.Continued,
 		Logger:        log,
 		InspectRemote: f.InspectRemote,
 		FindData: func(ctx context.Context, data string, tasks []string) (string, error) {
