@@ -35,6 +35,7 @@ type Queued struct {
 	Request []byte // The submitted settings, as JSON.
 
 	checkpoint *Machine
+	resumes    *Summary // resumes is the ended job that this one continues, until it starts.
 }
 
 // Status is the state of a job in the queue.
@@ -62,6 +63,9 @@ type Summary struct {
 	Evaluations []Evaluation
 	Baselines   Baselines
 	Notices     []byte // See Machine.Notices.
+	// ResumedAs is the ID of the latest attempt to resume the job. If that did not start, the next one
+	// still needs a new ID, because loaded jobs are cached by theirs.
+	ResumedAs string
 
 	archive *Machine
 }
@@ -144,7 +148,7 @@ func hasRoom(m *Machine, request []byte) bool {
 }
 
 // cancelJob cancels a queued or running job. If the entry has a reason, the queued job fails
-// instead.
+// instead. A resumed job that has not started again returns to the status that it had.
 func cancelJob(m *Machine, e *fsmpb.JobCancelled) error {
 	if len(e.Reason) > MaxFailureLength {
 		return reject("cancel job %s with a reason of %d bytes, want at most %d",
@@ -159,7 +163,9 @@ func cancelJob(m *Machine, e *fsmpb.JobCancelled) error {
 			ended.Status = Failed
 		}
 
-		if q.checkpoint != nil {
+		if q.resumes != nil {
+			ended = notResumed(*q.resumes, e.Reason)
+		} else if q.checkpoint != nil {
 			checkpoint := *q.checkpoint
 			checkpoint.cancelled = e.Reason == ""
 			if !checkpoint.cancelled {
@@ -333,6 +339,7 @@ func (e *Summary) proto() (*fsmpb.JobEnded, error) {
 		Majority:    e.Baselines.Majority,
 		Untuned:     e.Baselines.Untuned,
 		Notices:     e.Notices,
+		ResumedAs:   e.ResumedAs,
 	}
 
 	if e.archive != nil {
@@ -360,6 +367,7 @@ func endedOf(p *fsmpb.JobEnded) (*Summary, error) {
 		Seconds:    p.Seconds,
 		Baselines:  Baselines{Majority: p.Majority, Untuned: p.Untuned},
 		Notices:    p.Notices,
+		ResumedAs:  p.ResumedAs,
 	}
 	terminal := ended.Status == Finished || ended.Status == Failed || ended.Status == Cancelled
 	if ended.ID == "" || !terminal {

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
@@ -44,11 +45,13 @@ func resumeJob(m *Machine, e *fsmpb.JobResumed) error {
 		return reject("resume job %s: the queue is full (%d bytes of large settings)", e.JobId, largeBudget)
 	}
 
-	ended := m.ended[i]
-	q := Queued{ID: ids.ResumedID(ended.ID), Name: ended.Name, Request: e.Request}
+	ended := *m.ended[i]
+	ended.ResumedAs = ids.ResumedID(cmp.Or(ended.ResumedAs, ended.ID))
+	q := Queued{ID: ended.ResumedAs, Name: ended.Name, Request: e.Request}
 	switch {
 	case ended.archive != nil:
 		q = withCheckpoint(q, *ended.archive)
+		q.resumes = &ended
 		if c := q.checkpoint; ended.Status == Finished && c.Exhausted() {
 			c.patienceFrom = len(c.evaluations) // Otherwise the extension would stop immediately.
 		}
@@ -59,4 +62,13 @@ func resumeJob(m *Machine, e *fsmpb.JobResumed) error {
 	m.ended = slices.Delete(slices.Clone(m.ended), i, i+1)
 	m.queue = append(slices.Clip(m.queue), q)
 	return nil
+}
+
+// notResumed returns an ended job after an attempt to resume it was canceled or, with a reason,
+// refused. Its outputs are still those of its former ID and status.
+func notResumed(ended Summary, reason string) *Summary {
+	if reason != "" {
+		ended.Reason = "it could not be resumed: " + reason
+	}
+	return &ended
 }

@@ -111,6 +111,13 @@ func (m *Machine) Snapshot() ([]byte, error) {
 			}
 			snapshot.Checkpoints = append(snapshot.Checkpoints, data)
 		}
+		if q.resumes != nil {
+			p, err := q.resumes.proto()
+			if err != nil {
+				return nil, fmt.Errorf("job %s: %w", q.ID, err)
+			}
+			snapshot.Ended = append(snapshot.Ended, p)
+		}
 	}
 
 	for _, e := range m.ended {
@@ -257,7 +264,11 @@ func (m *Machine) Restore(data []byte) error {
 		if err != nil {
 			return fmt.Errorf("snapshot at step %d: %w", snapshot.Step, err)
 		}
-		restored.ended = append(restored.ended, e)
+		if i := slices.IndexFunc(restored.queue, func(q Queued) bool { return q.ID == e.ResumedAs }); i >= 0 {
+			restored.queue[i].resumes = e
+		} else {
+			restored.ended = append(restored.ended, e)
+		}
 	}
 
 	*m = *restored

@@ -280,7 +280,7 @@ func (srv *Server) jobs(evaluations bool, wanted func(id, name string) bool) (li
 
 	srv.node.View(func(m *fsm.Machine) {
 		for _, e := range m.Ended() {
-			if wanted(e.ID, e.Name) {
+			if wanted(e.ID, e.Name) || e.ResumedAs != "" && wanted(e.ResumedAs, e.Name) {
 				list = append(list, outputs.Status(e))
 			}
 		}

@@ -1566,9 +1566,10 @@ type JobEnded struct {
 	StateDigest   []byte                 `protobuf:"bytes,8,opt,name=state_digest,json=stateDigest,proto3" json:"state_digest,omitempty"` // BLAKE3 of the final trainer state.
 	Seconds       float64                `protobuf:"fixed64,9,opt,name=seconds,proto3" json:"seconds,omitempty"`                          // The total time of committed steps and evaluations.
 	Evaluations   []*EvaluationCommitted `protobuf:"bytes,10,rep,name=evaluations,proto3" json:"evaluations,omitempty"`
-	Majority      []byte                 `protobuf:"bytes,11,opt,name=majority,proto3" json:"majority,omitempty"` // The majority class's metrics as JSON, if any.
-	Untuned       []byte                 `protobuf:"bytes,12,opt,name=untuned,proto3" json:"untuned,omitempty"`   // The untuned model's metrics as JSON, if any.
-	Notices       []byte                 `protobuf:"bytes,13,opt,name=notices,proto3" json:"notices,omitempty"`   // As in JobStarted.
+	Majority      []byte                 `protobuf:"bytes,11,opt,name=majority,proto3" json:"majority,omitempty"`                    // The majority class's metrics as JSON, if any.
+	Untuned       []byte                 `protobuf:"bytes,12,opt,name=untuned,proto3" json:"untuned,omitempty"`                      // The untuned model's metrics as JSON, if any.
+	Notices       []byte                 `protobuf:"bytes,13,opt,name=notices,proto3" json:"notices,omitempty"`                      // As in JobStarted.
+	ResumedAs     string                 `protobuf:"bytes,14,opt,name=resumed_as,json=resumedAs,proto3" json:"resumed_as,omitempty"` // The ID of the latest attempt to resume it, which may still be queued.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1692,6 +1693,13 @@ func (x *JobEnded) GetNotices() []byte {
 		return x.Notices
 	}
 	return nil
+}
+
+func (x *JobEnded) GetResumedAs() string {
+	if x != nil {
+		return x.ResumedAs
+	}
+	return ""
 }
 
 // Snapshot is the whole state machine.
@@ -2151,7 +2159,7 @@ const file_fsm_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\">\n" +
 	"\tEpochStat\x12\x19\n" +
 	"\bloss_sum\x18\x01 \x01(\x01R\alossSum\x12\x16\n" +
-	"\x06tokens\x18\x02 \x01(\x03R\x06tokens\"\x96\x03\n" +
+	"\x06tokens\x18\x02 \x01(\x03R\x06tokens\"\xb5\x03\n" +
 	"\bJobEnded\x12'\n" +
 	"\x03job\x18\x01 \x01(\v2\x15.dpt.fsm.v1.JobQueuedR\x03job\x12\x16\n" +
 	"\x06status\x18\x02 \x01(\tR\x06status\x12\x16\n" +
@@ -2167,7 +2175,9 @@ const file_fsm_proto_rawDesc = "" +
 	" \x03(\v2\x1f.dpt.fsm.v1.EvaluationCommittedR\vevaluations\x12\x1a\n" +
 	"\bmajority\x18\v \x01(\fR\bmajority\x12\x18\n" +
 	"\auntuned\x18\f \x01(\fR\auntuned\x12\x18\n" +
-	"\anotices\x18\r \x01(\fR\anotices\"\xc3\n" +
+	"\anotices\x18\r \x01(\fR\anotices\x12\x1d\n" +
+	"\n" +
+	"resumed_as\x18\x0e \x01(\tR\tresumedAs\"\xc3\n" +
 	"\n" +
 	"\bSnapshot\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12(\n" +
