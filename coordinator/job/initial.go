@@ -3,6 +3,7 @@ package job
 import (
 	"cmp"
 	"fmt"
+	"log/slog"
 	"slices"
 
 	"github.com/dptune/dpt/coordinator/ids"
@@ -95,6 +96,10 @@ func (l *loader) savedAdapter() (adapter.File, error) {
 		return saved, fmt.Errorf("initial adapter %s: %w", l.settings.Init, err)
 	}
 
+	if adapter.IsLowRankPrompt(saved.Metadata[adapter.MethodKey]) && saved.Factors == nil {
+		l.logger.Warn("the initial adapter has lost its factors, so the job starts from their product; " +
+			"pass the run that trained it to continue them")
+	}
 	if len(tasks) != 1 || !slices.Equal(tasks[0].LabelNames(), l.Tasks[0].LabelNames()) {
 		saved.Head = nil
 	}
@@ -114,7 +119,7 @@ func (l *loader) modelWeights() ([]float32, error) {
 
 // initialEmbeddings implements adapter.Start.Embeddings.
 func (l *loader) initialEmbeddings(from string) ([]float32, error) {
-	tokens, err := l.initTokens(l.settings, from)
+	tokens, err := l.initTokens(l.settings, from, l.logger)
 	if err != nil {
 		return nil, err
 	}
@@ -126,13 +131,17 @@ func (l *loader) initialEmbeddings(from string) ([]float32, error) {
 }
 
 // initTokens returns the tokens whose mean embedding initializes each prompt vector.
-func (j *Job) initTokens(s Settings, from string) ([][]int32, error) {
+func (j *Job) initTokens(s Settings, from string, logger *slog.Logger) ([][]int32, error) {
 	perVector := make([][]int32, 0, s.PromptLength)
 	switch from {
 	case prompt.InitText:
 		tokens := j.Tokenizer.Encode(s.InitText)
 		if len(tokens) == 0 {
 			return nil, fmt.Errorf("initialization text %q has no tokens, want at least one", s.InitText)
+		}
+		if len(tokens) > s.PromptLength {
+			logger.Warn("--init-text is truncated to the prompt's length; shorten it, or raise --prompt-length",
+				"tokens", len(tokens), "prompt_length", s.PromptLength)
 		}
 		for i := range s.PromptLength { // Repeat or truncate the text to the prompt length.
 			at := i % len(tokens)
@@ -145,6 +154,10 @@ func (j *Job) initTokens(s Settings, from string) ([][]int32, error) {
 			return nil, err
 		}
 
+		if len(labels) > s.PromptLength {
+			logger.Warn("only the first labels initialize the prompt; raise --prompt-length to use all",
+				"labels", len(labels), "prompt_length", s.PromptLength)
+		}
 		for _, label := range labels {
 			tokens := j.Tokenizer.Encode(label)
 			if len(tokens) == 0 {

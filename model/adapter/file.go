@@ -170,6 +170,9 @@ func ReadIn(roots fsutil.Roots, path string) (File, error) {
 	if err := cmp.Or(file.Validate(), file.checkConfig()); err != nil {
 		return File{}, fmt.Errorf("read %s: %w", path, err)
 	}
+	if err := file.checkFactors(); err != nil {
+		return File{}, fmt.Errorf("read %s: %w", path, err)
+	}
 
 	return file, nil
 }
@@ -303,13 +306,9 @@ func readAdapter(f *checkpoint.File, config *peftConfig) (File, error) {
 		file.Embeddings = m.Data
 	}
 
-	if promptName == tensorPEFT {
-		return file, nil
-	}
-
 	// Every other tensor is a factor.
 	for _, name := range names {
-		if name == tensorPrompt {
+		if name == promptName {
 			continue
 		}
 		t, err := readFactor(f, name)

@@ -76,7 +76,7 @@ func checkLimits(f *checkpoint.File) error {
 
 	a := f.Shape(tensorA)
 	b := f.Shape(tensorB)
-	if len(a) == 2 && len(b) == 2 && !f.Has(tensorPrompt) {
+	if len(a) == 2 && len(b) == 2 && !f.Has(tensorPrompt) && !f.Has(tensorPEFT) {
 		dim := a[0]
 		bottleneck := a[1]
 		length := b[1]

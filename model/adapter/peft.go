@@ -112,10 +112,8 @@ func ExportPEFT(dir string, file File, baseModel string, model Base, about ...Fa
 	}
 
 	format := map[string]string{"format": "pt"}
-	tensors := file.Tensors(tensorPEFT)
-	if file.Prefix != nil { // PEFT ignores the prompt vectors and their factors, which Options.Init needs.
-		tensors = append(tensors, file.Factors...)
-	}
+	// PEFT ignores the factors. Without them, Options.Init would continue DPT as plain prompt tuning.
+	tensors := append(file.Tensors(tensorPEFT), file.Factors...)
 	if err := file.write(filepath.Join(dir, adapterWeights), tensors, format); err != nil {
 		return err
 	}
