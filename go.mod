@@ -38,6 +38,8 @@ require (
 	lukechampine.com/blake3 v1.5.2
 )
 
+require pgregory.net/rapid v1.3.0
+
 require (
 	github.com/rivo/uniseg v0.4.7
 	golang.org/x/exp v0.0.0-20220909182711-5c715a9e8561 // indirect
