@@ -36,7 +36,7 @@ func TestCoordinatorAndDirectoryReportTheSame(t *testing.T) {
 	} {
 		request.BatchSize = 2
 		request.MaxSourceLength = 16
-		request.MaxEvalSamples = new(4)
+		request.MaxEvalSamples = 4
 		settings, err := resolver.Load(ctx, request, nil)
 		require.NoError(t, err, name)
 		_, err = c.Submit(ctx, name, settings)

@@ -21,9 +21,6 @@ const (
 // ApplyRaw puts data into the log as it is.
 func (n *Node) ApplyRaw(data []byte) error { return n.raft.Apply(data, 0).Error() }
 
-// Stop stops the replica without a snapshot, as a crash would.
-func (n *Node) Stop() error { return n.Stop() }
-
 // CloseStore closes the log's file under the replica.
 func (n *Node) CloseStore() error { return n.log.store.Close() }
 

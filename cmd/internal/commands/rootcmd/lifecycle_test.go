@@ -28,7 +28,9 @@ import (
 // be lost, a refused command and the other runs must not change, and a completed run must have the
 // digest of an undisturbed one. For a long search, pass -rapid.checks=500 -rapid.seed=0.
 func TestLifecycle(t *testing.T) {
-	defaults := map[string]string{"rapid.checks": "2", "rapid.steps": "8", "rapid.seed": "1", "rapid.nofailfile": "true"}
+	defaults := map[string]string{
+		"rapid.checks": "2", "rapid.steps": "8", "rapid.seed": "1", "rapid.nofailfile": "true",
+	}
 	flag.Visit(func(f *flag.Flag) { delete(defaults, f.Name) })
 	for name, value := range defaults {
 		require.NoError(t, flag.Set(name, value))
