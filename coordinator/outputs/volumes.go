@@ -17,6 +17,10 @@ import (
 // A job leaves maxReserve bytes of a volume free, or one part in reserveDivisor of a small volume.
 const maxReserve, reserveDivisor = 256 << 20, 8
 
+// spacePoll is how often a waiting recorder tries again. It is less than workGrace, so that a job that
+// is canceled meanwhile still gets its best adapter.
+const spacePoll = workGrace / 3
+
 // Volumes keeps a queue's jobs from taking the space that the raft log needs. A replica that cannot
 // write its log exits, and then serves none of the outputs that the user would download and delete
 // to make room.
@@ -90,7 +94,7 @@ func (r *recorder) catchUpWithSpace(ctx context.Context) (done bool, err error) 
 			r.writer = nil
 			r.durable = false
 		}
-		if err := sleep.For(ctx, job.RetryDelay(attempt)); err != nil {
+		if err := sleep.For(ctx, spacePoll); err != nil {
 			return false, err
 		}
 	}
