@@ -10,7 +10,6 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/assert"
-	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/internal/gauss"
 	"github.com/dptune/dpt/model/adapter"
