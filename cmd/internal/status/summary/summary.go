@@ -48,6 +48,7 @@ type fields struct {
 	EvalMajority    json.RawMessage `json:"eval_majority,omitempty"`
 	EvalUntuned     json.RawMessage `json:"eval_untuned,omitempty"`
 	EvalFinal       json.RawMessage `json:"eval_final,omitempty"`
+	EvalSampled     []string        `json:"eval_sampled,omitempty"` // EvalSampled names the scores from a sample.
 	AdapterStep     int64           `json:"adapter_step"`
 	AdapterFile     string          `json:"adapter_file,omitempty"`
 	Adapter         string          `json:"adapter,omitempty"` // Adapter is the PEFT directory.
@@ -85,16 +86,27 @@ func (r *Report) fields() fields {
 		f.Adapter = filepath.Join(r.Dir, "adapter")
 	}
 
-	for _, e := range r.Evaluations {
+	metricsOf := func(name string, e outputs.EvalLine) json.RawMessage {
+		if e.Sampled {
+			f.EvalSampled = append(f.EvalSampled, name)
+		}
+		return e.Metrics
+	}
+	for i, e := range r.Evaluations {
 		if e.Step == 0 {
-			f.EvalBefore = e.Metrics
+			f.EvalBefore = metricsOf("eval_before", e)
 		}
 		if int64(e.Step) == r.AdapterStep {
-			f.EvalAfter = e.Metrics
+			f.EvalAfter = metricsOf("eval_after", e)
+		}
+		if i == len(r.Evaluations)-1 {
+			f.EvalFinal = metricsOf("eval_final", e)
 		}
 		f.EvalSplit = e.Split
-		f.EvalFinal = e.Metrics
 		f.EvalMajority = r.Majority
+	}
+	if r.Settings.MaxEvalSamples > 0 {
+		f.EvalSampled = append(f.EvalSampled, "eval_majority", "eval_untuned")
 	}
 	return f
 }
