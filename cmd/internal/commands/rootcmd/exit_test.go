@@ -70,3 +70,12 @@ func TestInvalidPathsArePermanent(t *testing.T) {
 		assert.Equalf(t, cli.ExitPermanent, p.wait(), "%q: %s", args, &p.log)
 	}
 }
+
+// The parameters are finite, so the overflow first shows in the logits of generated text.
+func TestDivergenceInGeneratedTextFailsTheJob(t *testing.T) {
+	flags := strings.Fields("--method lora --lr 1e25 --steps 3 --eval-every 1 --warmup 0")
+	p := startProgram(t, []string{"dpt", "train", "--out", t.TempDir()}, tinyJob(t), flags)
+	assert.Equal(t, cli.ExitPermanent, p.wait(), &p.log)
+	assert.Contains(t, p.log.String(), "logits of new token")
+	assert.Contains(t, p.log.String(), "lower the learning rate")
+}

@@ -45,11 +45,6 @@ func TestInitReadsTheAdaptersSettings(t *testing.T) {
 		run, want := config(append(strings.Fields(flags), "--model", model)...)
 		for _, init := range []string{run, filepath.Join(run, "adapter")} {
 			_, got := config("--init", init)
-			if want.Method == "dpt" && want.PromptLayers == "" && init != run { // PEFT stores only the embeddings.
-				want.Method = "pt"
-				want.Bottleneck = 0
-			}
-
 			assert.Equalf(t, want.Model, got.Model, "%s: from %s", flags, init)
 			assert.Equalf(t, want.Method, got.Method, "%s: from %s", flags, init)
 			assert.Equalf(t, want.PromptLength, got.PromptLength, "%s: from %s", flags, init)
@@ -75,4 +70,11 @@ func TestInitReadsTheAdaptersSettings(t *testing.T) {
 			"--out", t.TempDir())
 		wantAll(t, log, "trained on another model")
 	}
+}
+
+func TestTruncatedInitTextIsReported(t *testing.T) {
+	command := []string{"dpt", "train", "--steps", "1", "--init-text", "abc", "--out", t.TempDir()}
+	p := startProgram(t, command, tinyJob(t))
+	require.Zero(t, p.wait(), &p.log)
+	assert.Contains(t, p.log.String(), "--init-text is truncated")
 }

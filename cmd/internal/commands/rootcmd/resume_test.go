@@ -3,6 +3,8 @@ package rootcmd_test
 import (
 	"io"
 	"os"
+	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -14,6 +16,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/commands/rootcmd"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/internal/testutil"
+	"github.com/dptune/dpt/model/modeltest"
 )
 
 // A local run is extended from another working directory, without repeating its flags.
@@ -58,4 +61,58 @@ func TestResumeRunDirectory(t *testing.T) {
 
 	run(cli.ExitDone, "resume --steps 2 .") // A retry loop repeats the command.
 	run(cli.ExitPermanent, "resume --steps 1 .")
+}
+
+func TestQueuedJobSurvivesARefusedExtension(t *testing.T) {
+	out := t.TempDir()
+	queue := startCoordinator(t, out, "--queue")
+	startProgram(t, []string{"dpt-worker", "--coord", queue.addr})
+	onQueue := func(command string, more ...string) string {
+		return cmdtest.MustRun(t, nil, slices.Concat(strings.Fields(command), []string{"--coord", queue.addr}, more)...)
+	}
+
+	initial := cmdtest.WritePrompt(t, t.TempDir(), "initial.safetensors", cmdtest.NewPrompt(t))
+	onQueue("submit --wait --name job --steps 1", append(tinyJob(t), "--prompt-length", "5", "--init", initial)...)
+	testutil.RemoveFile(t, initial)
+
+	plantFile(t, out, "job/adapter/config.json")
+	onQueue("resume job --steps 2")
+	cmdtest.Await(t, "could not be resumed", "status", "--coord", queue.addr)
+	fetched := t.TempDir()
+	onQueue("fetch job", "--out", fetched)
+	assert.FileExists(t, filepath.Join(fetched, "adapter.safetensors"))
+
+	testutil.RemoveFile(t, filepath.Join(out, "job/adapter/config.json"))
+	onQueue("resume job --steps 3")
+	onQueue("wait job")
+	cmdtest.Await(t, `"step":3`, "status", "--json", "--coord", queue.addr)
+}
+
+func TestRunningJobKeepsEditsAndFollowsEvaluations(t *testing.T) {
+	out := t.TempDir()
+	flags := strings.Fields("--steps 100000 --eval-every 1 --lr 1e-20")
+	p := startProgram(t, []string{"dpt", "train", "--out", out}, tinyJob(t), flags)
+	testutil.Eventually(t, "evaluations after the best one", func() bool {
+		state, _ := os.ReadFile(filepath.Join(out, "trainer_state.json"))
+		return strings.Count(string(state), "eval_loss") > 5
+	})
+	plantFile(t, out, "adapter/README.md")
+	p.stop()
+
+	p = startProgram(t, []string{"dpt", "resume", out})
+	testutil.Eventually(t, "the warning", func() bool { return strings.Contains(p.log.String(), "README.md.edited") })
+	p.stop()
+	assert.Equal(t, usersText, string(testutil.ReadFile(t, out, "adapter/README.md.edited")))
+}
+
+func TestMovedModelHasARemedy(t *testing.T) {
+	model := modeltest.Dir(t)
+	run := t.TempDir()
+	mustFinish(t, []string{"dpt", "train", "--steps", "1", "--out", run}, tinyJob(t), []string{"--model", model})
+	require.NoError(t, os.RemoveAll(model))
+
+	_, _, log := cmdtest.RunExact(t, nil, "predict", run, "a")
+	assert.Contains(t, log, "pass its new path as --model")
+	_, _, log = cmdtest.RunExact(t, nil, "resume", run, "--steps", "2")
+	assert.Contains(t, log, "repeat the dpt train command")
 }
