@@ -366,8 +366,7 @@ func (r *recorder) recordEvaluations(s jobState) error {
 	if n == r.evaluations && !s.finished { // The last entry may replace an evaluation.
 		return nil
 	}
-	write := func() error { return r.writer.writeEvaluations(s.evaluations) }
-	if err := r.writer.rewrite(write, "eval.jsonl", "trainer_state.json"); err != nil {
+	if err := r.writer.writeEvaluations(s.evaluations); err != nil {
 		return err
 	}
 

@@ -191,13 +191,16 @@ func (w *writer) writeEvaluations(all []fsm.Evaluation) error {
 		buf.Write(append(line, '\n'))
 	}
 
-	if err := fsutil.WriteFileAtomic(filepath.Join(w.dir, "eval.jsonl"), buf.Bytes()); err != nil {
-		return err
+	write := func() error {
+		if err := fsutil.WriteFileAtomic(filepath.Join(w.dir, "eval.jsonl"), buf.Bytes()); err != nil {
+			return err
+		}
+		if err := w.trackers.evaluate(all); err != nil {
+			return err
+		}
+		return w.trackers.writeState()
 	}
-	if err := w.trackers.evaluate(all); err != nil {
-		return err
-	}
-	return w.trackers.writeState()
+	return w.rewrite(write, "eval.jsonl", "trainer_state.json")
 }
 
 // writeJobFile writes job.json and trainer_state.json. If stopping is set, a running job is

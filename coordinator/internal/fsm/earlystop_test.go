@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/fsm/fsmpb"
@@ -104,6 +105,26 @@ func TestExtendAfterEarlyStop(t *testing.T) {
 		assert.True(t, n.Exhausted())
 		assert.Zero(t, n.Best().Step)
 	}
+}
+
+func TestCanceledExtensionLeavesTheJobFinished(t *testing.T) {
+	m := New()
+	resume := &fsmpb.Entry{Body: &fsmpb.Entry_JobResumed{
+		JobResumed: &fsmpb.JobResumed{JobId: "job", Request: []byte("{}")},
+	}}
+	cancel := &fsmpb.Entry{Body: &fsmpb.Entry_JobCancelled{JobCancelled: &fsmpb.JobCancelled{JobId: "job.1"}}}
+	mustApply(t, m, queued("job"), impatient(1, 0), generation(1, 0, "w"), step(1, 1), finish(), resume)
+
+	m = restored(t, m)
+	assert.Empty(t, m.Ended())
+	mustApply(t, m, cancel)
+	require.Len(t, m.Ended(), 1)
+	assert.Equal(t, "job", m.Ended()[0].ID)
+	assert.Equal(t, Finished, m.Ended()[0].Status)
+
+	m = restored(t, m)
+	mustApply(t, m, resume)
+	assert.Equal(t, "job.2", m.Queue()[0].ID)
 }
 
 func TestEarlyStopInAQueue(t *testing.T) {
