@@ -206,8 +206,10 @@ func (jr *jobRun) block(reason error) {
 	jr.endGeneration(retired, errBlocked)
 }
 
+// requiredWorkers returns the size below which no generation starts. A queue waits for all of its
+// workers only once, because a single lost one would otherwise stall every later job.
 func (jr *jobRun) requiredWorkers() int {
-	if jr.started {
+	if jr.started || !jr.cfg.Policy.OwnJob && jr.node.Status().Generation > 0 {
 		return jr.cfg.MinNodes
 	}
 	return jr.cfg.Nodes
