@@ -292,6 +292,23 @@ def methods(run):
     return results
 
 
+def baselines(run):
+    """Searches the standard recipe's rates for the paper's baselines, on samples of the holdouts."""
+    model = "google-t5/t5-small"
+    flags = {
+        "trec": f"{short_flags(model, 'trec', 100)} --max-eval-samples 200 --prompt-length 20",
+        "banking77_holdout":
+            f"{short_flags(model, 'banking77_holdout', 50)} --max-eval-samples 100 --prompt-length 10 --batch-size 8",
+    }
+
+    def search_rate(method, data, start):
+        return search(lambda rate: run(data, f"{flags[data]} --method {method} --lr {rate} --seed 1"), start)
+
+    # The function rates has searched prompt tuning on TREC.
+    searches = [("pt", "banking77_holdout", 30), ("respt", "banking77_holdout", 1), ("respt", "trec", 0.3)]
+    return {(method, data): search_rate(method, data, start) for method, data, start in searches}
+
+
 def traffic(run):
     return {name: run("trec", f"--model google-t5/t5-small {COLUMNS} --eval-every -1 {flags}", only_traffic=True)
             for name, (flags, _, _) in METHODS.items()}
@@ -378,7 +395,7 @@ def capacity(run):
 
 
 EXPERIMENTS = {f.__name__: f for f in (
-    shapes, traffic, methods, rounding, classifier, small, base, budget, capacity, large)}
+    shapes, traffic, methods, baselines, rounding, classifier, small, base, budget, capacity, large)}
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(usage=__doc__)

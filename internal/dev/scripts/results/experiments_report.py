@@ -28,15 +28,22 @@ def shapes():
         for (data, length, rank, optimizer, rate), run in experiments.shapes(lookup).items() if run]
 
 
-def rates():
-    def cell(runs):
-        best = experiments.best_rate(runs)
-        return ", ".join(
-            f"{rate}: " + ("**{:.3f}**" if rate == best else "{:.3f}").format(experiments.holdout_loss(run))
-            if run else f"{rate}: not run" for rate, run in sorted(runs.items()))
+def losses_by_rate(runs):
+    best = experiments.best_rate(runs)
+    return ", ".join(
+        f"{rate}: " + ("**{:.3f}**" if rate == best else "{:.3f}").format(experiments.holdout_loss(run))
+        if run else f"{rate}: not run" for rate, run in sorted(runs.items()))
 
+
+def rates():
     return ["Method", "Holdout loss by learning rate"], [
-        [name, cell(runs)] for name, runs in experiments.rates(lookup).items()]
+        [name, losses_by_rate(runs)] for name, runs in experiments.rates(lookup).items()]
+
+
+def baselines():
+    return ["Method", "Data", "Holdout loss by learning rate"], [
+        [f"`{method}`", data.removesuffix("_holdout"), losses_by_rate(runs)]
+        for (method, data), runs in experiments.baselines(lookup).items()]
 
 
 def compared():
@@ -141,7 +148,7 @@ def plot():
 
 
 if __name__ == "__main__":
-    for table in shapes, rates, methods, paper, rounding, budget, capacity, results:
+    for table in shapes, rates, baselines, methods, paper, rounding, budget, capacity, results:
         header, rows = table()
         if rows:
             sections.write_result("defaults-" + table.__name__, header, rows)
