@@ -141,3 +141,15 @@ func (t *training) classCounts() *adapter.Classes {
 
 	return c
 }
+
+// MethodLabel returns what outputs call a method with the given prompt layers. Per-layer DPT trains
+// tens of times as many parameters as the paper's DPT, so it must not pass under that name.
+func MethodLabel(method, promptLayers string) string {
+	if (adapter.Options{PromptLayers: promptLayers}).PerLayer() {
+		return "per-layer " + method
+	}
+	return method
+}
+
+// MethodLabel returns the [MethodLabel] of the job.
+func (s Spec) MethodLabel() string { return MethodLabel(s.Method, s.PromptLayers) }

@@ -74,6 +74,7 @@ func loadIn(roots fsutil.Roots, s Settings, started bool, trained *Trained, logg
 		l.warnIfFullRank,
 		l.resolveSpec,
 		l.specifyEvaluation,
+		l.skipUntuned,
 		l.readExportedFiles,
 		l.readAdapterFiles,
 		l.nameResults,
@@ -287,6 +288,15 @@ func (l *loader) specifyEvaluation() error {
 		l.logger.Warn("no validation split; evaluation is disabled and the final adapter is saved")
 	}
 
+	return nil
+}
+
+// skipUntuned applies Settings.SkipUntuned.
+func (l *loader) skipUntuned() error {
+	if l.settings.SkipUntuned {
+		l.Untuned = nil
+		l.Spec.UntunedTemplate = ""
+	}
 	return nil
 }
 

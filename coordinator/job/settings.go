@@ -82,6 +82,9 @@ type Settings struct {
 	MetricForBest string `json:",omitempty"`
 	// EvalUntuned also evaluates the model without an adapter, as a baseline.
 	EvalUntuned bool `json:",omitempty"`
+	// SkipUntuned leaves that baseline to another run of a sweep. The other evaluations are scheduled as
+	// if it ran, because they can stop the job early and so affect its result.
+	SkipUntuned bool `json:",omitempty"`
 
 	// Recipe records the recipe from which the settings were resolved. It has no effect.
 	Recipe string `json:",omitempty"`

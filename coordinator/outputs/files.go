@@ -1,6 +1,7 @@
 package outputs
 
 import (
+	"cmp"
 	"encoding/json"
 
 	"github.com/dptune/dpt/coordinator/internal/fsm"
@@ -51,8 +52,18 @@ type JobFile struct {
 	Notices json.RawMessage `json:"notices,omitempty"`
 	// Request holds the settings from which a standalone job can be resumed.
 	Request *job.Settings `json:"request,omitempty"`
+	// Submitted holds the settings of a queue's job instead, which only its queue can resume.
+	Submitted *job.Settings `json:"submitted,omitempty"`
 	// Flags holds the resolved flags of the coordinator that wrote the file.
 	Flags map[string]string `json:"flags,omitempty"`
+}
+
+// Chosen returns the settings from which the job was loaded, or nil if f is nil or lacks them.
+func (f *JobFile) Chosen() *job.Settings {
+	if f == nil {
+		return nil
+	}
+	return cmp.Or(f.Request, f.Submitted)
 }
 
 // IsRecorded reports whether dir contains all outputs of an ended job. It relies on job.json being

@@ -68,6 +68,9 @@ func Status(s *fsm.Summary) *coordpb.Job {
 	return j
 }
 
+// Unstarted returns the status of a job of which nothing is known yet.
+func Unstarted() *coordpb.Job { return Status(&fsm.Summary{Status: fsm.Waiting}) }
+
 // summary returns the summary that the raft log had when the file was written.
 func (f *JobFile) summary(evaluations []EvalLine) *fsm.Summary {
 	s := &fsm.Summary{

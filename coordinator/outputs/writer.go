@@ -230,6 +230,9 @@ func (w *writer) writeJobFile(m *fsm.Machine, o *Options, stopping bool) error {
 		MixedFrom:     int64(m.MixedFrom()),
 	}
 
+	if s, err := job.ParseRequest(m.Request().Request); err == nil { // The log lacks a standalone job's.
+		jobFile.Submitted = &s
+	}
 	jobFile.UntunedEvaluation = m.Untuned()
 	if epochs := m.Epochs(); len(epochs) > 0 {
 		jobFile.Epochs = len(epochs)

@@ -19,15 +19,6 @@ type ColumnTask = job.ColumnTask
 // DataError reports that a task cannot be inferred from its training data.
 type DataError = job.DataError
 
-// ColumnTask returns the task that request.Columns defines. Invalid data is a *[DataError].
-func (l Loader) ColumnTask(ctx context.Context, request Request) (*ColumnTask, error) {
-	task, err := l.inferTask(ctx, request, false)
-	if err == nil && request.Columns.Label != "" {
-		err = task.Measure(request.Data, request.ValData != "")
-	}
-	return task, err
-}
-
 func (l Loader) inferTask(ctx context.Context, request Request, measureLanguage bool) (*ColumnTask, error) {
 	if request.Task != "" || request.TaskConfigs != nil {
 		return nil, errors.New("the request has both columns and a task; set the columns in the task config")

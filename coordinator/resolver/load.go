@@ -148,16 +148,6 @@ type ModelError struct {
 func (e *ModelError) Error() string { return e.Err.Error() }
 func (e *ModelError) Unwrap() error { return e.Err }
 
-// Family returns the family of a model, which is a directory, a name on the hub, or empty for the
-// embedded model. An error is a *[ModelError].
-func (l Loader) Family(ctx context.Context, model string) (job.Family, error) {
-	description, err := l.inspect(ctx, job.Files{Model: model})
-	if err != nil {
-		return "", &ModelError{Model: model, Err: err}
-	}
-	return description.Family, nil
-}
-
 func (l Loader) initialAdapter(ctx context.Context, name string) (*job.SavedAdapter, error) {
 	if run := l.Continued; run != nil && run.InitialAdapter != nil && run.InitialAdapter.Name == name {
 		recorded := *run.InitialAdapter

@@ -38,7 +38,7 @@ func (r *resolver) defaultRecipe() candidate[string] {
 
 // defaultMethod returns the method of a job for which the user chose none.
 func (r *resolver) defaultMethod() candidate[string] {
-	if r.Recipe != Standard || r.family != job.Encoder || r.request.configuresPrompt() {
+	if r.Recipe != Standard || r.Family != job.Encoder || r.request.configuresPrompt() {
 		return because(prompt.DPT, FromDefault)
 	}
 	return r.methodForEncoder()
@@ -85,7 +85,7 @@ func (r *resolver) isLowRankPrompt() bool { return adapter.IsLowRankPrompt(r.Met
 // isShortDPT reports whether the job trains a new DPT on data for which that is the default,
 // whether or not the user named the method.
 func (r *resolver) isShortDPT() bool {
-	newDPT := r.family == job.Encoder && r.isLowRankPrompt() && r.initial == nil
+	newDPT := r.Family == job.Encoder && r.isLowRankPrompt() && r.initial == nil
 	return newDPT && r.methodForEncoder().value == prompt.DPT
 }
 
@@ -119,7 +119,7 @@ func (r *resolver) defaultBottleneck(dim int) candidate[int] {
 
 // defaultOptimizer returns the optimizer of a job for which the user chose none.
 func (r *resolver) defaultOptimizer() candidate[string] {
-	encoderInput := r.family == job.Encoder && !r.PerLayer() // Muon's rate has not been searched there.
+	encoderInput := r.Family == job.Encoder && !r.PerLayer() // Muon's rate has not been searched there.
 	if r.isLowRankPrompt() && r.defaults.muonForDPT && !encoderInput {
 		return because(optim.Muon, r.defaults.source)
 	}
@@ -131,17 +131,22 @@ func (r *resolver) defaultOptimizer() candidate[string] {
 func (r *resolver) defaultLearningRate() candidate[float64] {
 	standard := r.Recipe == Standard
 	muon := r.Optimizer == optim.Muon
-	decoder := r.family == job.Decoder
+	decoder := r.Family == job.Decoder
+	generatingT5 := r.Family == job.EncoderDecoder && r.Head == job.HeadLM
 
 	switch {
 	case r.Method == adapter.MethodFull:
 		return because(1e-4, "full fine-tuning")
 	case r.Method == adapter.MethodHead:
 		return because(0.01, "a linear head alone")
-	case r.Method == adapter.MethodLoRA && standard && r.family == job.Encoder:
+	case r.Method == adapter.MethodLoRA && standard && r.Family == job.Encoder:
 		return because(3e-4, "recipe standard for LoRA on an encoder")
 	case r.Method == adapter.MethodLoRA:
 		return because(3e-3, "LoRA")
+	case r.Method == prompt.PT && standard && generatingT5:
+		return because(30.0, "recipe standard for prompt tuning on a T5")
+	case r.Method == prompt.ResPT && standard && generatingT5:
+		return because(1.0, "recipe standard for residual prompt tuning on a T5")
 	case !r.isLowRankPrompt():
 		return because(0.3, "the paper's rate for prompts")
 
@@ -172,7 +177,7 @@ func (r *resolver) defaultLearningRate() candidate[float64] {
 // defaultHeadLearningRate returns the peak learning rate of a linear head beside another adapter.
 func (r *resolver) defaultHeadLearningRate() candidate[float64] {
 	// The fitted head has converged, and gradient steps do not regularize it, so it needs a low rate.
-	if r.Recipe == Standard && r.family == job.Encoder && r.HasFactors() {
+	if r.Recipe == Standard && r.Family == job.Encoder && r.HasFactors() {
 		return because(1e-4, "recipe standard for an encoder's fitted head")
 	}
 	return when(r.Head == job.HeadLinear && !r.NeedsHead(), because(0.005, FromDefault))
@@ -254,11 +259,11 @@ func (r *resolver) recipeDefaults() defaults {
 	switch {
 	case r.isShortDPT():
 		d = d.forLinearHead(r.Method).forEncoder().forShortDPT()
-	case r.family == job.Encoder:
+	case r.Family == job.Encoder:
 		d = d.forLinearHead(r.Method).forEncoder()
 	case r.Head == job.HeadLinear:
 		d = d.forLinearHead(r.Method)
-	case r.family == job.EncoderDecoder && r.isSuperGLUE():
+	case r.Family == job.EncoderDecoder && r.isSuperGLUE():
 		d = d.forSuperGLUE(r.hasTask("record"))
 	}
 

@@ -29,6 +29,11 @@ type Resolved struct {
 	job.Settings
 	// Origins lists the settings in the order in which they were resolved.
 	Origins []Origin
+	// Family is that of the job's model.
+	Family job.Family
+	// SkipsHoldout is set if the job cross-validates on all examples, whereas other methods would hold
+	// some of them out.
+	SkipsHoldout bool
 }
 
 // resolver holds the state of Resolve. Each setting is assigned once, and depends only on the
@@ -37,7 +42,6 @@ type resolver struct {
 	Resolved
 
 	request    Request
-	family     job.Family
 	columnTask *ColumnTask
 	initial    *job.SavedAdapter
 	tasks      []dataset.Task
@@ -51,7 +55,8 @@ func Resolve(request Request, inputs Inputs) (*Resolved, error) {
 		return nil, err
 	}
 
-	r := &resolver{request: request, family: inputs.Family, columnTask: inputs.Task, initial: inputs.Initial}
+	r := &resolver{request: request, columnTask: inputs.Task, initial: inputs.Initial}
+	r.Family = inputs.Family
 	r.Settings = job.PaperSettings() // This supplies the values that are the same in every recipe.
 	if err := r.resolveTask(); err != nil {
 		return nil, err
@@ -68,7 +73,7 @@ func Resolve(request Request, inputs Inputs) (*Resolved, error) {
 	r.resolveBudget()
 	r.resolveEvaluation()
 
-	if err := cmp.Or(r.CheckFamily(r.family), r.Validate()); err != nil {
+	if err := cmp.Or(r.CheckFamily(r.Family), r.Validate()); err != nil {
 		return nil, err
 	}
 	return &r.Resolved, nil
@@ -108,7 +113,7 @@ func modelCandidates(request Request, task *ColumnTask, initial *job.SavedAdapte
 func (r *resolver) resolveTask() (err error) {
 	request := r.request
 	var encoderTask *ColumnTask // With another family, an empty name is the embedded model.
-	if r.family == job.Encoder {
+	if r.Family == job.Encoder {
 		encoderTask = r.columnTask
 	}
 	r.Model = pick(r, "model", modelCandidates(request, encoderTask, r.initial)...)
@@ -219,8 +224,8 @@ func (r *resolver) resolveMethod() {
 	auto := choosesByTask || r.Recipe == Standard && !r.isSuperGLUE()
 	r.Head = pick(r, "head",
 		when(!choosesByTask, chosen(r.request.Head)),
-		when(r.family == job.Encoder, because(job.HeadLinear, "an encoder cannot generate text")),
-		when(r.family == job.Decoder, because(job.HeadLM, "a decoder-only model has no other head")),
+		when(r.Family == job.Encoder, because(job.HeadLinear, "an encoder cannot generate text")),
+		when(r.Family == job.Decoder, because(job.HeadLM, "a decoder-only model has no other head")),
 		when(!choosesByTask, r.inheritedHead()),
 		r.headForTask(auto))
 	r.ClassWeights = pick(r, "class-weights", chosen(r.request.ClassWeights))
@@ -343,7 +348,7 @@ func (r *resolver) resolveBudget() {
 		chosen(request.MaxSourceLength), because(recipe.maxSourceLength, recipe.source))
 	r.MaxTargetLength = pick(r, nameOf("max-target-length", r.FitTargetLength, "target-length-floor"),
 		chosen(request.MaxTargetLength), because(recipe.maxTargetLength, recipe.source))
-	r.Windows = r.family == job.Encoder
+	r.Windows = r.Family == job.Encoder
 
 	choseLength := request.choosesLength()
 	r.Epochs = pick(r, nameOf("epochs", !choseLength && recipe.stepLimit > 0, "epoch-limit"),
@@ -377,7 +382,7 @@ func (r *resolver) resolveEvaluation() {
 
 	r.EvalFirst = pick(r, "eval-first", chosenOptional(request.EvalFirst), because(recipe.evalFirst, recipe.source))
 	r.EvalUntuned = pick(r, "eval-untuned",
-		when(r.family == job.Encoder, because(false, "an encoder alone predicts nothing")),
+		when(r.Family == job.Encoder, because(false, "an encoder alone predicts nothing")),
 		because(true, FromDefault))
 	r.EvalSplit = pick(r, "eval-split", chosen(request.EvalSplit))
 	r.MetricForBest = pick(r, "metric-for-best",
@@ -393,6 +398,7 @@ func (r *resolver) resolveEvaluation() {
 	needsSplit := r.EvalSplit != "" || r.MaxEvalSamples > 0 || r.MetricForBest == job.MetricLoss
 	crossValidates := r.OnlyFitsHead() && !needsSplit
 	if crossValidates && r.columnTask != nil && !r.columnTask.NeedsHoldout {
+		r.SkipsHoldout = r.TaskConfigs[0].Holdout
 		r.TaskConfigs[0].Holdout = false
 	}
 }

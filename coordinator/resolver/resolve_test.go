@@ -266,7 +266,8 @@ func TestGenerationRecipe(t *testing.T) {
 		{t5, resolver.Request{Optimizer: "adamw"}, resolved{"all", "adamw", 0.3, ""}},
 		{t5, resolver.Request{PromptLayers: "input"}, resolved{"input", "muon", 10, "vocabulary"}},
 		{t5, resolver.Request{InitText: "text"}, resolved{"input", "muon", 10, ""}},
-		{t5, resolver.Request{Method: "pt"}, resolved{"", "adamw", 0.3, "vocabulary"}},
+		{t5, resolver.Request{Method: "pt"}, resolved{"", "adamw", 30, "vocabulary"}},
+		{t5, resolver.Request{Method: "respt"}, resolved{"", "adamw", 1, "vocabulary"}},
 		{t5, resolver.Request{Task: "cb"}, resolved{"input", "adamw", 0.3, "vocabulary"}},
 
 		{decoder, resolver.Request{}, resolved{"all", "muon", 0.1, ""}},

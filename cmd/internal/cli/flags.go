@@ -165,6 +165,12 @@ func (g *Group) Strings(dst *[]string, name, usage string, checks ...Check[strin
 		}, nil)
 }
 
+// Repeated binds a list with one item for each occurrence of the flag, which may contain commas.
+func (g *Group) Repeated(dst *[]string, name, usage string) *Flag {
+	return bind(g, dst, name, usage, "TEXT", func(v []string) string { return strings.Join(v, " ") },
+		func(s string) ([]string, error) { return append(*dst, s), nil }, nil)
+}
+
 // Names returns the group's flag names in order of definition.
 func (g *Group) Names() []string {
 	names := make([]string, len(g.flags))

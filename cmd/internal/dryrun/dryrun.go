@@ -185,7 +185,7 @@ func (e *Estimate) Print(w io.Writer) error {
 		task = s.Task + ", "
 	}
 	fmt.Fprintf(w, "Job:         %s%d examples; method %s trains %d parameters for model %s\n",
-		task, s.TrainExamples, s.Method, s.Parameters, tiny.NameOf(s.Model))
+		task, s.TrainExamples, s.MethodLabel(), s.Parameters, tiny.NameOf(s.Model))
 	fmt.Fprintf(w, "Steps:       %d of %d examples in micro-batches of %d, %s each: %s\n",
 		e.Steps, s.BatchSize, s.MicroBatch, formatDuration(e.StepTime), formatDuration(e.Training()))
 	fmt.Fprintf(w, "Lengths:     up to %d source tokens and %d target tokens\n", s.MaxSourceLength, s.MaxTargetLength)
@@ -213,18 +213,27 @@ func (e *Estimate) Print(w io.Writer) error {
 
 	_, err := fmt.Fprintf(w, "Total:       %s on this machine (%s)\n", formatDuration(total), e.Engine)
 	if err == nil && e.Evaluating() > e.Training() {
-		_, err = fmt.Fprintf(w, "Evaluation dominates; pass --max-eval-samples %d to evaluate fewer examples\n",
-			e.affordableSamples())
+		_, err = fmt.Fprintln(w, "Evaluation dominates; "+e.advice())
 	}
 	return err
 }
 
-// affordableSamples returns the examples per task with which the job's evaluations would take a
-// quarter of its time.
-func (e *Estimate) affordableSamples() int64 {
+// advice says how to bring evaluation toward a quarter of the job's time. It prefers fewer evaluations
+// to smaller ones, because the best of many scores on a few examples is mostly luck.
+func (e *Estimate) advice() string {
+	const fewEvaluations, minSamples = 4, 100
+	affordable := e.Training().Seconds() / 3 / e.Evaluating().Seconds() // This is a share of the current work.
+	if e.Evaluations > fewEvaluations {
+		count := max(2, int64(affordable*float64(e.Evaluations)))
+		return fmt.Sprintf("pass --eval-every %d to evaluate less often", (e.Steps+count-1)/count)
+	}
+
 	tasks := int64(strings.Count(e.Spec.Task, ",") + 1)
-	affordable := float64(e.EvalExamples) * e.Training().Seconds() / 3 / e.Evaluating().Seconds()
-	return max(1, int64(affordable)/e.Evaluations/tasks)
+	samples := max(minSamples, int64(affordable*float64(e.EvalExamples))/e.Evaluations/tasks)
+	if samples*tasks >= int64(e.Spec.EvalExamples) {
+		return "the job is too short to avoid that"
+	}
+	return fmt.Sprintf("pass --max-eval-samples %d to evaluate fewer examples", samples)
 }
 
 // formatDuration is format.Duration with millisecond resolution below one second.

@@ -72,11 +72,19 @@ func TestStatesWhetherGradientsAreRounded(t *testing.T) {
 
 func TestAdviceReducesEvaluationToAQuarter(t *testing.T) {
 	e := Estimate{
-		Spec: job.Spec{Task: "cb", EvalExamples: 3000}, Steps: 30, StepTime: time.Second,
+		Spec: job.Spec{Task: "cb", EvalExamples: 3000}, Steps: 90, StepTime: time.Second,
 		Evaluations: 2, EvalExamples: 6000, EvalTime: 300 * time.Second,
 	}
 
 	var out strings.Builder
 	require.NoError(t, e.Print(&out))
-	assert.Contains(t, out.String(), "--max-eval-samples 50 ", "2 evaluations of 50 examples take 10 of 40 seconds")
+	assert.Contains(t, out.String(), "--max-eval-samples 150 ", "2 evaluations of 150 examples take 30 of 120 seconds")
+
+	e.Steps = 3
+	assert.Contains(t, e.advice(), "--max-eval-samples 100 ", "fewer examples cannot choose the best state")
+
+	e.Steps = 100
+	e.Evaluations = 100
+	e.EvalExamples = 300_000
+	assert.Contains(t, e.advice(), "--eval-every 50 ", "a few-shot job evaluates after every step")
 }

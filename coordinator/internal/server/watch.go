@@ -225,6 +225,7 @@ func (srv *Server) outcome(j *coordpb.Job) []byte {
 		return nil // The user may have moved the outputs.
 	}
 	o.Request = nil // These describe the coordinator's machine.
+	o.Submitted = nil
 	o.Flags = nil
 	encoded, _ := json.Marshal(o) // It has just been decoded.
 	return encoded

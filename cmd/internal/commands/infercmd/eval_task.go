@@ -46,8 +46,8 @@ func (f *evalFlags) selectTasks(ctx context.Context, cmd *cli.Command, stderr io
 		return f.defineByColumns(ctx, cmd, stderr)
 	case cmd.Changed("source-prefix"):
 		return nil, cmd.Usagef(prefixIsRecorded)
-	case f.data == "" && f.run != nil && f.run.Request != nil && cli.Existing(f.run.Request.Data) == nil:
-		f.splits = f.run.Request
+	case f.data == "" && f.run.Chosen() != nil && cli.Existing(f.run.Chosen().Data) == nil:
+		f.splits = f.run.Chosen()
 	}
 
 	known := recorded.templateFor(tasks, f.template)

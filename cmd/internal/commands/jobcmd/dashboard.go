@@ -74,7 +74,7 @@ func Dashboard() *cli.Command {
 // connectDashboard points page at the coordinator or, if none is running, at the files in --out.
 func connectDashboard(ctx context.Context, cmd *cli.Command, f *flags.Coordinator, page *dashboard.Dashboard) error {
 	if f.Dir != "" {
-		if _, err := os.Stat(filepath.Join(f.Dir, sweep.GridFile)); err == nil {
+		if _, err := os.Stat(filepath.Join(f.Dir, sweep.PlanFile)); err == nil {
 			page.WatchSweep(f.Dir)
 		}
 		page.Name = models.RunName(f.Dir)

@@ -54,8 +54,9 @@ func newStatusSource(cmd *cli.Command, f *flags.Coordinator, cfg client.Config, 
 }
 
 func dirReader(cmd *cli.Command, f *flags.Coordinator) rundir.Reader {
-	return rundir.Reader{Dir: f.Dir, Connect: func(addrs []string) (*client.Client, error) {
+	return rundir.Reader{Dir: f.Dir, Connect: func(dir string, addrs []string) (*client.Client, error) {
 		announced := *f
+		announced.Dir = dir
 		announced.Addrs = addrs
 		if err := announced.SelectCredentials(cmd); err != nil {
 			return nil, err
@@ -122,7 +123,7 @@ func holdsRuns(dir string) bool {
 	if isRun(dir) {
 		return true
 	}
-	return slices.ContainsFunc([]string{sweep.GridFile, "*/job.json"}, func(pattern string) bool {
+	return slices.ContainsFunc([]string{sweep.PlanFile, "*/job.json"}, func(pattern string) bool {
 		matches, _ := fs.Glob(os.DirFS(dir), pattern) // The patterns are valid.
 		return len(matches) > 0
 	})

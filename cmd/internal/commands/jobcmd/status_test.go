@@ -22,9 +22,15 @@ import (
 	"github.com/dptune/dpt/coordinator/endpoints"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
-	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/testutil"
 )
+
+// writePlan creates the directory of a sweep of three runs.
+func writePlan(t *testing.T, dir string) {
+	require.NoError(t, os.MkdirAll(filepath.Join(dir, sweep.RunsDir), 0o755))
+	plan := sweep.Plan{Runs: []sweep.PlannedRun{{Name: "seed1"}, {Name: "seed2"}, {Name: "seed3"}}}
+	require.NoError(t, plan.Write(dir))
+}
 
 func TestStatusOffline(t *testing.T) {
 	runs := filepath.Dir(writeRun(t, "one", 0.3, "abcd"))
@@ -37,21 +43,11 @@ func TestStatusOffline(t *testing.T) {
 `))
 	require.NoError(t, os.Rename(killed, filepath.Join(runs, "two")))
 
-	grid, err := sweep.Preset("custom", []string{""})
-	require.NoError(t, err)
-	grid.Tasks = []string{"cb"}
-	grid.Settings = job.PaperSettings()
 	table := filepath.Join(t.TempDir(), "table")
-	require.NoError(t, sweep.WriteGrid(table, grid))
-
-	results, err := sweep.Open(table)
-	require.NoError(t, err)
-	err = results.Add(sweep.Result{
-		Run: grid.Runs()[1], Steps: 9, Budget: 9, BestStep: 6, Metrics: dataset.Metrics{{Name: "f1", Value: 81.25}},
-		Evaluations: []sweep.Evaluation{{Step: 6, Score: 81.25}},
-	})
-	require.NoError(t, err)
-	results.Close()
+	writePlan(t, table)
+	second := filepath.Join(table, sweep.RunsDir, "seed2")
+	require.NoError(t, os.Rename(writeRun(t, "seed2", 0.3, "abcd"), second))
+	testutil.WriteFile(t, filepath.Join(second, "eval.jsonl"), []byte(`{"step":3,"metrics":{"f1":81.25}}`))
 
 	for _, test := range []struct {
 		args string
@@ -65,7 +61,7 @@ func TestStatusOffline(t *testing.T) {
 		{runs, []string{`^one +finished`, `^two +stopped`}, ""},
 		{runs + " two", []string{`^two +stopped`}, "one "},
 		{table, []string{
-			"^1 .*seed1 +queued", `^2 .*seed2 +finished +9/9 .* f1 81\.2 at step 6`, "^1 of 3 runs finished",
+			"^1 .*seed1 +queued", `^2 .*seed2 +finished +4/8 .* f1 81\.2 at step 3`, "^1 of 3 runs finished",
 		}, ""},
 		{table + " 2", []string{"^2 "}, "seed1"},
 	} {
@@ -103,7 +99,7 @@ func TestStatusOffline(t *testing.T) {
 		"status --out " + table + " 4":             `no job has the name or id "4"`,
 		"status --out " + t.TempDir():              "no run or sweep found",
 		"status --out " + table + " --coord h:1":   "--coord and --out are mutually exclusive",
-		"logs --out " + table:                      "has no files",
+		"logs --out " + table + " 1":               "has no files",
 		"status --out " + filepath.Join(runs, "x"): "does not exist",
 	} {
 		code, _, errs := cmdtest.Run(t, nil, testutil.Fields(args)...)
@@ -117,14 +113,7 @@ func TestDirectoryWithoutASlash(t *testing.T) {
 	require.NoError(t, os.Rename(filepath.Dir(writeRun(t, "one", 0.3, "ab")), "runs"))
 	require.NoError(t, os.Rename(writeRun(t, "fetched", 0.3, "ab"), "fetched"))
 	require.NoError(t, os.Mkdir("empty", 0o700))
-	grid, err := sweep.Preset("custom", []string{""})
-	require.NoError(t, err)
-	grid.Tasks = []string{"cb"}
-	grid.Settings = job.PaperSettings()
-	require.NoError(t, sweep.WriteGrid("table", grid))
-	results, err := sweep.Open("table")
-	require.NoError(t, err)
-	results.Close()
+	writePlan(t, "table")
 
 	assert.Regexp(t, `one +finished`, cmdtest.MustRun(t, nil, "status", "runs"))
 	assert.Contains(t, cmdtest.MustRun(t, nil, "status", "table"), "0 of 3 runs finished")

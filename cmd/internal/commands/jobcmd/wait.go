@@ -5,13 +5,13 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"path/filepath"
 	"time"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/status/jobview"
 	"github.com/dptune/dpt/cmd/internal/status/progress"
+	"github.com/dptune/dpt/cmd/internal/status/rundir"
 	"github.com/dptune/dpt/cmd/internal/status/summary"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
@@ -146,11 +146,8 @@ func waitForFiles(ctx context.Context, cmd *cli.Command, f *flags.Coordinator, l
 		return err
 	}
 
-	dir := filepath.Join(f.Dir, j.Name) // A queue or a sweep has a directory for each job.
-	if own, _ := outputs.ReadJobFile(f.Dir); own != nil {
-		dir = f.Dir
-	}
-	outcome, _ := outputs.ReadOutcome(dir) // A sweep's table outlives the files of its runs.
+	dir := rundir.Reader{Dir: f.Dir}.JobDir(j.Name)
+	outcome, _ := outputs.ReadOutcome(dir) // Without it, only the status is printed.
 	return reportEnd(std.Out, j, outcome, dir, log)
 }
 

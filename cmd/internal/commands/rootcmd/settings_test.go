@@ -72,9 +72,9 @@ func TestEntryPointsResolveAlike(t *testing.T) {
 		assert.Equal(t, dryrun.FormatSettings(want)+"\n", printed, "%s: dpt train", c.name)
 		assert.Equal(t, &want.Settings, submitted, "%s: dpt submit", c.name)
 
-		// A sweep always names its methods, and scales down its runs on the embedded model.
-		if c.request.Method != "" && c.request.Model != "" {
-			assert.Equal(t, asSweepRun(want.Settings), queue.sweep(t, c), "%s: dpt sweep", c.name)
+		// A sweep scales down its runs on the embedded model, and never skips the holdout.
+		if c.request.Model != "" && !want.SkipsHoldout {
+			assert.Equal(t, &want.Settings, queue.sweep(t, c), "%s: dpt sweep", c.name)
 		}
 	}
 }
@@ -119,16 +119,6 @@ func resolveFlags(t *testing.T, args []string) (*resolver.Resolved, error) {
 		return nil, err
 	}
 	return flags.Resolve(t.Context(), slog.New(slog.DiscardHandler), io.Discard)
-}
-
-// asSweepRun returns the settings of the same job in a sweep, which evaluates no untuned baseline
-// and spells out the paper's bottleneck.
-func asSweepRun(s job.Settings) *job.Settings {
-	s.EvalUntuned = false
-	if s.Method == "dpt" && s.Recipe == resolver.Paper {
-		s.Bottleneck = 10
-	}
-	return &s
 }
 
 // dryRunSettings returns the table that dpt train --dry-run prints before it loads the job.

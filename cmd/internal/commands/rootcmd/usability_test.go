@@ -49,6 +49,9 @@ func TestHelpShowsNoDefaultThatARecipeReplaces(t *testing.T) {
 			if origin.Source == resolver.FromUser || origin.Name == "task" || origin.Name == "recipe" {
 				continue
 			}
+			if strings.HasPrefix(origin.Name, "lora-") && resolved.Method != "lora" {
+				continue
+			}
 			previous, seen := values[origin.Name]
 			varies[origin.Name] = varies[origin.Name] || seen && previous != origin.Value
 			values[origin.Name] = origin.Value
@@ -60,7 +63,7 @@ func TestHelpShowsNoDefaultThatARecipeReplaces(t *testing.T) {
 	for name, setByRecipe := range varies {
 		entry := regexp.MustCompile(`\|` + name + ` [^(]*(\([^|]*)?`).FindString(help)
 		if setByRecipe && entry != "" {
-			assert.Contains(t, entry, "default: from the recipe", name)
+			assert.Regexp(t, `default: .*(recipe|, or |by method)`, entry, "%s shows a single default", name)
 		}
 	}
 }

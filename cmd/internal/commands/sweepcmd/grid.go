@@ -2,247 +2,237 @@ package sweepcmd
 
 import (
 	"cmp"
-	"errors"
-	"fmt"
+	"context"
+	"maps"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/flags/jobflags"
 	"github.com/dptune/dpt/cmd/internal/sweep"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/coordinator/resolver"
 	"github.com/dptune/dpt/dataset"
-	"github.com/dptune/dpt/model/adapter"
 )
 
-// number requires an integer of at least low.
-func number(low uint64) cli.Check[string] {
-	return func(text string) error {
-		if n, err := strconv.ParseUint(text, 10, 63); err != nil || n < low {
-			return fmt.Errorf("want integers of at least %d", low)
-		}
-		return nil
-	}
+// run is one job of a sweep.
+type run struct {
+	name, dir string
+	point     sweep.Point
+	settings  job.Settings
+	file      *outputs.JobFile // file is nil until the run has a directory.
+	// spec is that of this run or of another in its group. It is zero if the files are on a cluster.
+	spec job.Spec
 }
 
-// checkRate validates X or METHOD=X.
-func checkRate(text string) error {
-	_, err := parseRate(text)
-	return err
+func (r *run) isFinished() bool { return r.file != nil && r.file.Finished }
+
+// group is equal for runs that have the same size and cost.
+func (r *run) group() string { return r.point.Without("seed", "lr").String() }
+
+func recipesOf(runs []*run) string {
+	recipes := map[string]bool{}
+	for _, r := range runs {
+		recipes[r.settings.Recipe] = true
+	}
+	return strings.Join(slices.Sorted(maps.Keys(recipes)), " or ")
 }
 
-// parseRate reads X or METHOD=X.
-func parseRate(text string) (r sweep.Rate, err error) {
-	method, value, hasMethod := strings.Cut(text, "=")
-	if !hasMethod {
-		method = ""
-		value = text
+// fixedAxes returns an axis of one value for each job flag that is set.
+func (f *sweeper) fixedAxes() (axes []sweep.Axis) {
+	values := f.cmd.Values()
+	for _, name := range f.jobFlags {
+		if f.cmd.Changed(name) {
+			axes = append(axes, sweep.Axis{Flag: name, Values: []sweep.Value{{Text: values[name]}}})
+		}
 	}
-	r.Method = method
-	r.LR, err = strconv.ParseFloat(value, 64)
-	if err != nil || !(r.LR > 0) || r.LR > 1e6 {
-		return r, errors.New("want positive numbers up to 1e6, or METHOD=X")
-	}
-	if hasMethod && !slices.Contains(adapter.MethodNames(), method) {
-		return r, fmt.Errorf("want METHOD one of %s", strings.Join(adapter.MethodNames(), ", "))
-	}
-
-	return r, nil
+	return axes
 }
 
-// parseNumbers converts values that were validated by number.
-func parseNumbers(texts []string) []int {
-	list := make([]int, len(texts))
-	for i, t := range texts {
-		list[i], _ = strconv.Atoi(t)
-	}
-	return list
-}
-
-// grid returns the preset's grid with the flags' overrides and the shared choices applied. See
-// sweep.Grid.Share for columnTask and families.
-func (f *sweepFlags) grid(
-	cmd *cli.Command, shared resolver.Request, columnTask *resolver.ColumnTask, families map[string]job.Family,
-) (sweep.Grid, error) {
-	g, err := sweep.Preset(f.preset, f.backbones())
-	if err != nil {
-		return g, err
-	}
-
-	if columnTask != nil {
-		g.Tasks = []string{columnTask.Config.Name}
-	} else if f.tasks != nil {
-		if err := f.applyTasks(&g, &shared); err != nil {
-			return g, err
-		}
-	}
-
-	if f.models == nil {
-		shared = withEmbeddedBudget(shared)
-	}
-	if f.reproducesPaper(shared, families) {
-		shared.Recipe = cmp.Or(shared.Recipe, resolver.Paper)
-	}
-	if err := g.Share(shared, columnTask, families); err != nil {
-		return g, err
-	}
-
-	if f.methods != nil {
-		if err := g.RestrictMethods(f.methods); err != nil {
-			return g, err
-		}
-	}
-	if f.models == nil {
-		g.ShortenPrompts()
-	}
-
-	if f.seeds != nil {
-		g.Seeds = nil
-		for _, n := range parseNumbers(f.seeds) {
-			g.Seeds = append(g.Seeds, uint64(n))
-		}
-	}
-
-	if f.shots != nil {
-		g.Shots = parseNumbers(f.shots)
-	}
-	if f.lengths != nil {
-		g.VaryLengths(parseNumbers(f.lengths))
-	}
-	if f.bottlenecks != nil {
-		g.VaryBottlenecks(parseNumbers(f.bottlenecks))
-	}
-
-	// The paper's sizes belong to its experiments. Other grids train what dpt train would.
-	if f.preset == "custom" && f.models != nil && usesStandardRecipe(g) {
-		g.UseRecipeSizes(f.lengths != nil, f.bottlenecks != nil)
-	}
-
-	var rates []sweep.Rate
-	for _, text := range f.lrs {
-		r, err := parseRate(text)
+// variedAxes returns the axes of --vary and its shorthands.
+func (f *sweeper) variedAxes() (axes []sweep.Axis, err error) {
+	for i, s := range shorthands {
+		axis, err := sweep.NewAxis(s.flag, f.lists[i])
 		if err != nil {
-			return g, err
+			return nil, f.cmd.Usagef("--%s: %s", s.name, err)
 		}
-		if n := len(rates); n > 0 && r.Method == "" && rates[n-1].Method != "" {
-			return g, cmd.Usagef("--lrs: %s is ambiguous after a method's rate; write %s=%[1]s, or list the rates "+
-				"for all methods first", text, rates[n-1].Method)
+		if axis.Values != nil {
+			axes = append(axes, axis)
 		}
-		rates = append(rates, r)
 	}
 
-	coversFineTuning := func(r sweep.Rate) bool { return r.Method == "" || r.Method == adapter.MethodFull }
-	if f.models == nil && !cmd.Changed("lr") && !slices.ContainsFunc(rates, coversFineTuning) {
-		rates = append(rates, sweep.Rate{Method: adapter.MethodFull, LR: embeddedFineTuningLR})
-	}
-	g.VaryLearningRates(rates)
+	train, jobFlags := f.newJobCommand()
+	for _, text := range f.vary {
+		axis, err := sweep.ParseAxis(text)
+		if err != nil {
+			return nil, f.cmd.Usagef("--vary %s: %s", text, err)
+		}
+		flag := train.Cobra().Flags().Lookup(axis.Flag) // This also finds aliases.
+		if flag == nil || !slices.Contains(jobFlags.Names(), flag.Name) {
+			return nil, f.cmd.Usagef("--vary %s: want a job flag of dpt train, such as %s",
+				text, cmp.Or(cli.Nearest(axis.Flag, jobFlags.Names()), "init-from"))
+		}
 
+		axis.Flag = flag.Name
+		if slices.ContainsFunc(axes, func(other sweep.Axis) bool { return other.Flag == axis.Flag }) {
+			return nil, f.cmd.Usagef("--vary %s: %s is varied twice; list all of its values once", text, axis.Flag)
+		}
+		axes = append(axes, axis)
+	}
+	return axes, nil
+}
+
+// newJobCommand returns a command that parses one run's flags with the definitions of dpt train.
+func (f *sweeper) newJobCommand() (*cli.Command, *jobflags.Flags) {
+	cmd := cli.NewCommand(f.cmd.Name, "", "")
+	cmd.CommandLineOnly = true // The sweep's own flags have read the environment.
+	jobFlags := jobflags.Bind(cmd)
+	if f.isRemote() {
+		jobFlags.InspectRemote = f.Inspect(f.cmd)
+	}
+	return cmd, jobFlags
+}
+
+// resolveRuns returns the runs of the shard, and points f.out at its directory.
+func (f *sweeper) resolveRuns(ctx context.Context) ([]*run, error) {
+	varied, err := f.variedAxes()
+	if err != nil {
+		return nil, err
+	}
+	user := append(f.fixedAxes(), varied...)
+
+	var runs []*run
+	cells := map[string]*run{} // Resolving may read all of the data, and does not depend on the seed.
+	for _, point := range sweep.Points(append(sweep.Preset(f.preset, user), user...)) {
+		cell := point.Without("seed")
+		if cells[cell.String()] == nil {
+			cells[cell.String()], err = f.resolveCell(ctx, cell)
+			if err != nil {
+				return nil, err
+			}
+		}
+
+		r := *cells[cell.String()]
+		r.point = r.point.With("seed", point["seed"])
+		r.settings.Seed, err = strconv.ParseUint(point["seed"], 10, 64)
+		if err != nil {
+			return nil, f.cmd.Usagef("--seeds %s: want integers of at least 0", point["seed"])
+		}
+		runs = append(runs, &r)
+	}
+
+	if err := f.refuseUnused(runs, varied); err != nil {
+		return nil, err
+	}
+	return f.selectShard(nameRuns(runs))
+}
+
+// resolveCell resolves the runs that differ only in their seed.
+func (f *sweeper) resolveCell(ctx context.Context, point sweep.Point) (*run, error) {
+	for {
+		cmd, jobFlags := f.newJobCommand()
+		if err := cmd.Parse(point.Args()); err != nil {
+			return nil, err
+		}
+		resolved, err := jobFlags.Resolve(ctx, f.jobLogger, f.stderr)
+		if err != nil {
+			return nil, err
+		}
+		if resolved.EvalEvery < 0 {
+			return nil, f.cmd.Usagef("--eval-every -1: a sweep compares evaluations, want 0 or a number of steps")
+		}
+
+		refined := f.refine(point, resolved)
+		if maps.Equal(refined, point) {
+			return &run{point: point, settings: resolved.Settings}, nil
+		}
+		point = refined
+	}
+}
+
+// refine makes one change to a point that depends on its resolved settings, or none.
+func (f *sweeper) refine(point sweep.Point, s *resolver.Resolved) sweep.Point {
+	onSuperGLUE := s.Family == job.EncoderDecoder && s.TaskConfigs == nil && s.Task != dataset.Pairs
+	switch {
+	case f.preset != sweep.Custom && onSuperGLUE && s.Recipe == resolver.Standard && point["recipe"] == "":
+		return point.With("recipe", resolver.Paper)
+	case f.preset == "fewshot" && s.Recipe == resolver.Paper && !s.OnlyFitsHead() && point["eval-every"] == "":
+		return point.With("eval-every", sweep.FewShotEvalEvery)
+	case s.SkipsHoldout: // Methods are comparable only on the same examples.
+		return point.With("eval-split", "val")
+	}
+
+	// Runs that differ only in flags without an effect become one. The flag init stays, because it
+	// also selects the model.
+	unused := s.Unused()
+	delete(unused, "init")
+	return point.Without(slices.Collect(maps.Keys(unused))...)
+}
+
+// refuseUnused returns an error if no run has taken one of the user's values.
+func (f *sweeper) refuseUnused(runs []*run, varied []sweep.Axis) error {
+	const where = "on any run of the sweep; omit it, or add a method that uses it"
+	isUsed := func(flag string, v sweep.Value) bool {
+		return slices.ContainsFunc(runs, func(r *run) bool { return r.point.Uses(flag, v) })
+	}
+
+	for _, axis := range varied {
+		for _, v := range axis.Values {
+			if !isUsed(axis.Flag, v) {
+				return f.cmd.Usagef("--%s %s has no effect %s", axis.Flag, v.Text, where)
+			}
+		}
+	}
+
+	var unused []string
+	for _, axis := range f.fixedAxes() {
+		if !isUsed(axis.Flag, axis.Values[0]) {
+			unused = append(unused, axis.Flag)
+		}
+	}
+	return f.cmd.Refuse(where, unused...)
+}
+
+// nameRuns names the runs, and removes those that repeat another's settings.
+func nameRuns(runs []*run) (distinct []*run) {
+	seen, taken := map[string]bool{}, map[string]bool{}
+	for _, r := range runs {
+		withPaths := sweep.RunName(r.settings, true)
+		if seen[withPaths] {
+			continue
+		}
+		seen[withPaths] = true
+
+		r.name = sweep.RunName(r.settings, false)
+		if taken[r.name] { // The sweep varies a path.
+			r.name = withPaths
+		}
+		taken[r.name] = true
+		distinct = append(distinct, r)
+	}
+	return distinct
+}
+
+// selectShard assigns the runs in the order of their seeds, so that adding a higher seed moves no run
+// to another shard.
+func (f *sweeper) selectShard(runs []*run) (_ []*run, err error) {
+	var shard sweep.Shard
 	if f.shard != "" {
-		g.Shard, err = sweep.ParseShard(f.shard)
+		shard, err = sweep.ParseShard(f.shard)
 		if err != nil {
-			return g, cmd.Usagef("--shard: %s", err)
+			return nil, f.cmd.Usagef("--shard: %s", err)
 		}
 	}
+	f.out = shard.Dir(f.out)
 
-	if err := g.Validate(); err != nil {
-		return g, cmd.Usagef("%s", err)
-	}
-
-	return g, nil
-}
-
-// backbones returns the models of the sweep. The empty name is the embedded model.
-func (f *sweepFlags) backbones() []string {
-	if f.models == nil {
-		return []string{""}
-	}
-	return f.models
-}
-
-// reproducesPaper reports whether the sweep is one of the paper's experiments, with T5 on
-// SuperGLUE. Choosing such a preset selects the paper's recipe even for the large tasks.
-func (f *sweepFlags) reproducesPaper(shared resolver.Request, families map[string]job.Family) bool {
-	for _, family := range families {
-		if family != job.EncoderDecoder {
-			return false
+	bySeed := func(a, b *run) int { return cmp.Compare(a.settings.Seed, b.settings.Seed) }
+	for i, r := range slices.SortedStableFunc(slices.Values(runs), bySeed) {
+		if shard.Has(i) {
+			r.dir = filepath.Join(f.out, sweep.RunsDir, r.name)
 		}
 	}
-	hasOwnTask := shared.Columns != nil || shared.TaskConfigs != nil
-	usesSuperGLUE := shared.Data != "" && !hasOwnTask && !slices.Contains(f.tasks, dataset.Pairs)
-	return f.preset != "custom" && f.models != nil && usesSuperGLUE
-}
-
-// usesStandardRecipe reports whether any run of g has the standard recipe. checkRuns reports
-// invalid runs.
-func usesStandardRecipe(g sweep.Grid) bool {
-	return slices.ContainsFunc(g.Runs(), func(run sweep.Run) bool {
-		s, err := g.RunSettings(run)
-		return err == nil && s.Recipe == resolver.Standard
-	})
-}
-
-// checkRuns verifies the settings of every run, so that a sweep fails early.
-func checkRuns(g sweep.Grid) error {
-	for _, run := range g.Runs() {
-		if _, err := g.RunSettings(run); err != nil {
-			return fmt.Errorf("run %s: %w", run.Key(), err)
-		}
-	}
-	return nil
-}
-
-// applyTasks adds the tasks of --tasks to g and their configs to the shared choices.
-func (f *sweepFlags) applyTasks(g *sweep.Grid, shared *resolver.Request) error {
-	t, err := job.ReadTasks(strings.Join(f.tasks, ","))
-	if err != nil {
-		return err
-	}
-
-	tasks, err := t.List()
-	if err != nil {
-		return err
-	}
-
-	g.Tasks = nil
-	for _, task := range tasks {
-		g.Tasks = append(g.Tasks, task.Name())
-	}
-
-	shared.TaskConfigs = t.TaskConfigs
-	shared.Data = cmp.Or(shared.Data, t.Dir)
-	return nil
-}
-
-// checkSplits verifies that every task has the required splits, so that a sweep fails early.
-func checkSplits(g sweep.Grid) error {
-	s := g.Settings
-	tasks, err := job.ParseTasks(strings.Join(g.Tasks, ","), s.TaskConfigs...)
-	if err != nil {
-		return err
-	}
-
-	for _, task := range tasks {
-		if _, err := task.Fields(dataset.Template(s.Template)); err != nil {
-			return err
-		}
-		for _, split := range []string{"train", cmp.Or(s.EvalSplit, "val")} {
-			fsys, task, err := s.OpenSplit(nil, task, split)
-			if err != nil {
-				return err
-			}
-
-			exists, err := dataset.HasSplit(fsys, task, split)
-			if err != nil {
-				return err
-			}
-			if !exists {
-				return fmt.Errorf("task %s has no %s split in %s; add it, or use --eval-split train to evaluate on "+
-					"the training data",
-					task.Name(), split, s.Data)
-			}
-		}
-	}
-
-	return nil
+	return slices.DeleteFunc(runs, func(r *run) bool { return r.dir == "" }), nil
 }

@@ -1,8 +1,9 @@
 package sweepcmd
 
 import (
+	"cmp"
 	"context"
-	"fmt"
+	"math"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/sweep/report"
@@ -10,24 +11,28 @@ import (
 
 // Report returns the "dpt report" command.
 func Report() *cli.Command {
-	cmd := cli.NewCommand("dpt report", "DIR",
-		"Render a sweep's results as a self-contained report.html, report.md, tables.csv, and SVG and PNG figures. "+
-			"The shards in DIR are merged. For a running sweep, the report covers the completed runs.")
-	cmd.Short = "Render a sweep's tables and figures"
-	cmd.Examples = []cli.Example{{Text: "After a sweep, or while it runs:", Command: "dpt report runs/table1"}}
-	cmd.MaxArgs = 1
+	cmd := cli.NewCommand("dpt report", "DIR...",
+		"Compare the finished runs in and below the directories, averaging only those that differ in nothing but "+
+			"their seed. Print their table, and write it as report.html, report.md and tables.csv, with SVG and PNG "+
+			"figures.")
+	cmd.Short = "Compare runs in tables and figures"
+	cmd.Examples = []cli.Example{
+		{Text: "After a sweep, or while it runs:", Command: "dpt report runs/table1"},
+		{Text: "Compare any runs:", Command: "dpt report runs/dpt runs/lora --out comparison"},
+	}
+	cmd.MaxArgs = math.MaxInt32
+	var out string
+	cmd.Group("Output").String(&out, "out", "write the report to `DIR`", cli.NotEmpty).
+		DefaultText("the only DIR, or ./report for several")
 
 	cmd.Run = func(_ context.Context, std cli.IO) error {
-		if len(cmd.Args()) == 0 {
-			return cmd.Usagef("no directory given; pass the output directory of dpt sweep")
+		switch len(cmd.Args()) {
+		case 0:
+			return cmd.Usagef("no directory given; pass the output directories of dpt sweep or dpt train")
+		case 1:
+			out = cmp.Or(out, cmd.Arg(0))
 		}
-		path, err := report.Write(cmd.Arg(0))
-		if err != nil {
-			return err
-		}
-		_, err = fmt.Fprintln(std.Out, path)
-		return err
+		return report.Write(std.Out, cmp.Or(out, "report"), cmd.Args()...)
 	}
-
 	return cmd
 }

@@ -7,66 +7,75 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"os"
-	"runtime"
-	"strings"
+	"sync"
 	"time"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/flags/jobflags"
-	"github.com/dptune/dpt/cmd/internal/flags/models"
 	"github.com/dptune/dpt/cmd/internal/flags/security"
 	"github.com/dptune/dpt/cmd/internal/localworkers"
-	"github.com/dptune/dpt/cmd/internal/status/jobview"
 	"github.com/dptune/dpt/cmd/internal/status/progress"
 	"github.com/dptune/dpt/cmd/internal/sweep"
 	"github.com/dptune/dpt/cmd/internal/sweep/report"
-	"github.com/dptune/dpt/coordinator/client"
+	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/endpoints"
-	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
-	"github.com/dptune/dpt/coordinator/resolver"
 	"github.com/dptune/dpt/internal/fault"
-	"github.com/dptune/dpt/internal/format"
-	"github.com/dptune/dpt/internal/sysmem"
-	"github.com/dptune/dpt/model/hub"
 )
 
-const pollInterval = 500 * time.Millisecond
+// shorthands lists the flags that stand for --vary with a job flag.
+var shorthands = []struct{ name, flag, usage string }{
+	{"models", "model", "adapt the backbones `MODEL,...`"},
+	{"tasks", "task", "train on each of `TASK,...`"},
+	{"methods", "method", "compare `METHOD,...`"},
+	{"seeds", "seed", "average over the seeds `N,...`"},
+	{"shots", "shots", "train on `K,...` examples, where 0 uses all"},
+	{"prompt-lengths", "prompt-length", "use `C,...` virtual tokens"},
+	{"bottlenecks", "bottleneck", "use the bottlenecks `B,...`"},
+	{"lrs", "lr", "try the learning rates `[METHOD=]X,...`"},
+}
 
-type sweepFlags struct {
+// sweeper holds the flags and the state of dpt sweep.
+type sweeper struct {
 	flags.Coordinator
-	preset, out, shard                 string
-	models, tasks, methods             []string
-	seeds, shots, lengths, bottlenecks []string
-	lrs                                []string
-	nodes                              int
-	dryRun                             bool
-	devices                            localworkers.Devices
-	log                                cli.Log
+	cmd                *cli.Command
+	jobFlags           []string // jobFlags names the flags that it shares with dpt train.
+	preset, out, shard string
+	vary               []string
+	lists              [][]string // lists is indexed like shorthands.
+	nodes              int
+	dryRun             bool
+	devices            localworkers.Devices
+	log                cli.Log
+
+	stderr    io.Writer
+	logger    *slog.Logger
+	jobLogger *slog.Logger // jobLogger receives what runs log, and passes each warning once.
 }
 
 // Sweep returns the "dpt sweep" command.
-func Sweep() *cli.Command {
-	f := sweepFlags{preset: "table1", log: cli.DefaultLog()}
-	cmd := cli.NewCommand("dpt sweep", "--preset NAME --out DIR [flags]",
-		"Run one of the paper's experiments or a custom grid. Jobs run sequentially on the same workers, which load "+
-			"the backbone once. Each completed run is appended to DIR/results.jsonl and updates the report. Rerun "+
-			"the command to resume an interrupted sweep.")
+func Sweep() *cli.Command { return newSweeper().cmd }
+
+func newSweeper() *sweeper {
+	cmd := cli.NewCommand("dpt sweep", "--out DIR [--vary FLAG=A,B,C]... [flags]",
+		"Train every combination of some values, or one of the paper's experiments, and print a table of the "+
+			"scores. All job flags of dpt train apply, and each run is an ordinary one in DIR/runs. Rerun the "+
+			"command to resume it or to add values: only the missing runs train.")
+	f := &sweeper{cmd: cmd, preset: sweep.Custom, log: cli.DefaultLog(), lists: make([][]string, len(shorthands))}
+	cmd.Run = f.run
 	cmd.Short = "Run a hyperparameter sweep or one of the paper's experiments"
 	cmd.Common = []string{
-		"preset", "out", "models", "data", "tasks", "text-column", "label-column", "target-column", "methods",
-		"lrs", "seeds", "recipe", "steps", "nodes", "coord", "dry-run",
+		"preset", "vary", "out", "models", "data", "tasks", "text-column", "label-column", "target-column",
+		"methods", "lrs", "seeds", "recipe", "steps", "nodes", "coord", "dry-run",
 	}
-	cmd.Notes = "The presets use the paper's tasks and sizes with three seeds: table1 (Tables 1, 3 and 4), fewshot " +
-		"(Figure 4), bottleneck (Figures 5 and 10), length (Figures 6 and 11), short (Figure 7), overparam (Figure " +
-		"8) and rank (Figures 3 and 9, one seed). The custom preset runs dpt on all tasks unless flags " +
-		"override it. " + embeddedNote
-
+	cmd.Notes = "A preset is a set of values that flags override. The preset custom has only the seeds 1,2,3. The " +
+		"others also have the paper's methods, tasks and sizes: table1 (Tables 1, 3 and 4), fewshot (Figure 4), " +
+		"bottleneck (Figures 5 and 10), length (Figures 6 and 11), short (Figure 7), overparam (Figure 8) and " +
+		"rank (Figures 3 and 9, one seed). " + sweep.EmbeddedNote
 	cmd.Examples = []cli.Example{
-		{Text: "Run Table 1 locally on the embedded model and data:",
-			Command: "dpt sweep --preset table1 --out runs/table1"},
+		{Text: "Compare two initializations of two methods on the embedded model and data:",
+			Command: "dpt sweep --methods dpt,pt --vary init-from=gaussian,vocabulary --out runs/init"},
 		{Text: "Vary the prompt length on a cluster:",
 			Command: "dpt sweep --preset length --models /models/t5-large --data /data/superglue " +
 				"--coord trainer:7070 --token TOKEN --out runs/length"},
@@ -74,23 +83,15 @@ func Sweep() *cli.Command {
 
 	g := cmd.Group("Experiment")
 	g.Choice(&f.preset, "preset", "select the experiment", sweep.Presets...)
-	g.Strings(&f.models, "models", "use the backbones `MODEL,...`, given as directories or Hugging Face Hub names",
-		cli.NotEmpty).DefaultText("the embedded toy T5")
-	g.Strings(&f.tasks, "tasks", "train on `TASK,...`, given as names or task config files", jobflags.CheckTasks).
-		DefaultText("the preset's")
-	g.Strings(&f.methods, "methods", "compare `METHOD,...` from "+strings.Join(sweep.Methods(), ", "),
-		cli.OneOf(sweep.Methods()...)).DefaultText("the preset's")
-	g.Strings(&f.seeds, "seeds", "use the seeds `N,...`", number(0)).DefaultText("the preset's")
-	g.Strings(&f.shots, "shots", "train on `K,...` examples; 0 uses all", number(0)).DefaultText("the preset's")
-	g.Strings(&f.lengths, "prompt-lengths", "use `C,...` virtual tokens for all prompt methods except respt-10",
-		number(1)).DefaultText("the preset's")
-	g.Strings(&f.bottlenecks, "bottlenecks", "use the bottleneck sizes `B,...` for dpt",
-		number(1)).DefaultText("the preset's")
-	g.Strings(&f.lrs, "lrs", "try the learning rates `[METHOD=]X,...`, for all methods or for one",
-		checkRate).DefaultText("--lr")
+	g.Repeated(&f.vary, "vary", "try each value of a job flag, given as `FLAG=A,B,C`; may be repeated; a value "+
+		"METHOD=X applies to one method, and one with a comma needs double quotes")
+	for i, s := range shorthands {
+		g.Strings(&f.lists[i], s.name, s.usage+"; short for --vary "+s.flag+"=...", cli.NotEmpty)
+	}
 	cmd.Hint("lr", "use --lrs to try several rates")
-	g.String(&f.out, "out", "write the results and the report to `DIR`", cli.NotEmpty).Required()
+	g.String(&f.out, "out", "write the runs and the report to `DIR`", cli.NotEmpty).Required()
 	g.Bool(&f.dryRun, "dry-run", "list the runs, time a few steps of each on this machine, and exit")
+
 	g = cmd.Group("Cluster")
 	f.BindAddrs(g).DefaultText("local workers")
 	f.Addrs = nil
@@ -100,256 +101,157 @@ func Sweep() *cli.Command {
 		"dpt report merges the shards", cli.NotEmpty).DefaultText("the whole grid")
 	f.devices.Bind(g)
 	f.BindCredentials(cmd)
-	shared := jobflags.BindShared(cmd)
+	f.jobFlags = jobflags.Bind(cmd).Names()
 	f.log.Bind(cmd.Group("Logging"))
-
-	cmd.Run = func(ctx context.Context, std cli.IO) error {
-		grid, err := f.prepare(ctx, cmd, shared, f.log.Logger(std.Err))
-		if err != nil {
-			return err
-		}
-		if f.dryRun {
-			return f.estimate(ctx, grid, std)
-		}
-		return f.run(ctx, cmd, grid, std)
-	}
-
-	return cmd
+	return f
 }
 
-// prepare validates the flags and builds the grid.
-func (f *sweepFlags) prepare(
-	ctx context.Context, cmd *cli.Command, shared *jobflags.Flags, logger *slog.Logger,
-) (grid sweep.Grid, err error) {
-	request, columnTask, err := shared.Shared(ctx, logger, io.Discard)
-	if err != nil {
-		return grid, err
-	}
+func (f *sweeper) isRemote() bool { return len(f.Addrs) > 0 }
 
-	if request.EvalEvery != nil && *request.EvalEvery < 0 {
-		return grid, cmd.Usagef("--eval-every -1: a sweep compares evaluations, want 0 or a number of steps")
+// checkCluster validates the flags that say where the runs train.
+func (f *sweeper) checkCluster() error {
+	if f.cmd.Changed("nodes") && f.isRemote() {
+		return f.cmd.Usagef("--nodes and --coord are mutually exclusive")
 	}
-	if cmd.Changed("nodes") && len(f.Addrs) > 0 {
-		return grid, cmd.Usagef("--nodes and --coord are mutually exclusive")
+	if err := f.devices.Check(f.cmd, &f.nodes, !f.isRemote()); err != nil {
+		return err
 	}
-
-	if err := f.devices.Check(cmd, &f.nodes, len(f.Addrs) == 0); err != nil {
-		return grid, err
+	if f.isRemote() {
+		return f.Check(f.cmd)
 	}
-	if len(f.Addrs) > 0 {
-		err = f.Check(cmd)
-	} else {
-		err = cmd.Refuse("on a local sweep, which has a secret of its own; pass --coord to run on a cluster",
-			security.Names...)
-	}
-	if err != nil {
-		return grid, err
-	}
-
-	for i, model := range f.models {
-		f.models[i], err = models.Pin(ctx, model, logger)
-		if err != nil {
-			return grid, fmt.Errorf("--models: %w", err)
-		}
-	}
-
-	if len(f.Addrs) > 0 {
-		shared.InspectRemote = f.Inspect(cmd)
-	}
-	families := map[string]job.Family{}
-	for _, model := range f.backbones() {
-		families[model], err = shared.Family(ctx, model, logger)
-		if err != nil {
-			return grid, err
-		}
-	}
-
-	grid, err = f.grid(cmd, request, columnTask, families)
-	if err == nil {
-		err = checkRuns(grid)
-	}
-	if err != nil {
-		return grid, shared.Explain(err)
-	}
-
-	// A remote coordinator's data may not exist on this machine.
-	data := grid.Settings.Data
-	_, statErr := os.Stat(data)
-	mustBeLocal := len(f.Addrs) == 0 && !hub.IsDataURL(data)
-	existsLocally := data != "" && statErr == nil
-	if mustBeLocal || existsLocally {
-		if err := checkSplits(grid); err != nil {
-			return grid, err
-		}
-	}
-
-	return grid, nil
+	return f.cmd.Refuse("on a local sweep, which has a secret of its own; pass --coord to run on a cluster",
+		security.Names...)
 }
 
-// run executes the unfinished runs of grid and renders the report.
-func (f *sweepFlags) run(ctx context.Context, cmd *cli.Command, grid sweep.Grid, std cli.IO) error {
-	if grid.Total() == 0 {
-		f.log.Logger(std.Err).Warn("this shard has no runs; use fewer shards", "shard", f.shard)
+// logTo sets the destination of the sweep's messages. seen holds the warnings that were logged.
+func (f *sweeper) logTo(stderr io.Writer, logger *slog.Logger, seen *sync.Map) {
+	f.stderr = stderr
+	f.logger = logger
+	f.jobLogger = logger
+	if !logger.Enabled(context.Background(), slog.LevelDebug) {
+		f.jobLogger = cli.WarningsOnly(slog.New(onceHandler{logger.Handler(), seen}))
+	}
+}
+
+func (f *sweeper) run(ctx context.Context, std cli.IO) error {
+	var warnings sync.Map
+	f.logTo(std.Err, f.log.Logger(std.Err), &warnings)
+	if err := f.checkCluster(); err != nil {
+		return err
+	}
+	runs, err := f.resolveRuns(ctx)
+	if err != nil {
+		return err
+	}
+	if len(runs) == 0 {
+		f.logger.Warn("this shard has no runs; use fewer shards", "shard", f.shard)
 		return nil
 	}
+	if f.dryRun {
+		return f.estimate(ctx, runs, std.Out)
+	}
 
-	f.out = grid.Shard.Dir(f.out)
-	release, err := outputs.Claim(f.out)
+	release, err := f.claim()
 	if err != nil {
 		return err
 	}
 	defer release()
-
-	if run, _ := outputs.ReadJobFile(f.out); run != nil {
-		return fault.Permanent(fmt.Errorf("--out %s holds a training run; use another directory", f.out))
-	}
-	if err := report.CheckFiles(f.out); err != nil {
-		return err
-	}
-	if err := sweep.WriteGrid(f.out, grid); err != nil {
-		return fault.Permanent(err)
-	}
-
-	results, err := sweep.Open(f.out)
+	jobs, err := f.plan(ctx, runs)
 	if err != nil {
 		return err
 	}
-	defer results.Close()
 
 	line, above, logger := progress.WithLogger(std.Err, f.log)
-	defer line.Stop()
+	f.logTo(above, logger, &warnings)
+	err = f.trainAll(ctx, runs, &display{jobs: jobs, line: line, logger: logger})
+	line.Stop()
 
-	std.Err = above
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
+	finished := sweep.Count(jobs, coordpb.StatusFinished)
+	switch {
+	case err != nil && ctx.Err() != nil:
+		return fmt.Errorf("%w; %d of %d runs are finished; to resume, run: %s",
+			context.Cause(ctx), finished, len(runs), f.cmd.CommandLine())
+	case err != nil:
+		return err
+	case finished > 0:
+		err = report.Write(std.Out, f.out, f.out)
+	}
+	return errors.Join(err, checkFinished(jobs))
+}
 
-	remote := len(f.Addrs) > 0
-	if !remote {
-		if f.nodes == 0 {
-			machine := localworkers.Machine{Cores: runtime.GOMAXPROCS(0), Memory: sysmem.Available()}
-			f.nodes = defaultWorkers(ctx, machine, grid, logger, std.Err)
+// claim reserves the sweep's directory, and tells other commands that the sweep is running.
+func (f *sweeper) claim() (release func(), err error) {
+	unlock, err := outputs.Claim(f.out)
+	if err != nil {
+		return nil, err
+	}
+	defer func() {
+		if err != nil {
+			unlock()
 		}
-		stop, err := f.startLocalQueue(ctx, cancel, logger, std.Err)
+	}()
+
+	if run, _ := outputs.ReadJobFile(f.out); run != nil {
+		return nil, fault.Permanent(fmt.Errorf("--out %s holds a training run; use another directory", f.out))
+	}
+	if err := report.CheckFiles(f.out); err != nil {
+		return nil, err
+	}
+
+	// A local sweep announces an empty list, because each of its runs has its own coordinator.
+	withdraw, err := endpoints.Announce(f.out, append([]string{}, f.Addrs...), f.Credentials.JobSecret())
+	return func() {
+		withdraw()
+		unlock()
+	}, err
+}
+
+// trainFunc trains a run until it has ended, and returns its last status. A failed run is no error.
+type trainFunc func(ctx context.Context, r *run, onUpdate func(*coordpb.JobUpdate)) (*coordpb.Job, error)
+
+// trainAll trains the unfinished runs in order. It continues after one has failed, as a run with too
+// high a learning rate does.
+func (f *sweeper) trainAll(ctx context.Context, runs []*run, d *display) error {
+	f.logger.Info("sweep", "preset", f.preset, "runs", len(runs), "done", d.finished(), "recipe", recipesOf(runs))
+	train := trainFunc(f.trainLocally)
+	if f.isRemote() {
+		q, err := f.newQueue(runs)
 		if err != nil {
 			return err
 		}
-		defer stop()
+		train = q.train
 	}
 
-	c, err := f.Client(client.Config{RetryTimeout: client.RetryForever, Logger: logger})
-	if err != nil {
-		return err
-	}
-
-	withdraw, err := endpoints.Announce(f.out, f.Addrs, f.Credentials.JobSecret())
-	if err != nil {
-		return err
-	}
-	defer withdraw()
-
-	show := func(p sweep.Progress) { drawSweep(line, p) }
-	if line == nil {
-		log := progressLog{logger: logger}
-		show = func(p sweep.Progress) { log.show(p, time.Now()) }
-	}
-
-	runner := &sweep.Runner{
-		Jobs: queue{c}, Grid: grid, Results: results, Logger: logger, Poll: pollInterval,
-		OnProgress: show,
-		Finished: func(done, total int) {
-			if _, err := report.Write(f.out); err != nil && done > 0 {
-				logger.Warn("failed to render the report", "reason", err)
-			}
-		},
-	}
-
-	if remote {
-		runner.Prefix = sweep.JobPrefix(f.out)
-	}
-
-	runErr := runner.Run(ctx)
-	if errors.Is(runErr, context.Cause(ctx)) && ctx.Err() != nil {
-		return fmt.Errorf("%w; %d of %d runs are finished; to resume, run: %s",
-			runErr, results.Len(), grid.Total(), cmd.CommandLine())
-	}
-	if runErr != nil && results.Len() == 0 {
-		return runErr
-	}
-
-	path, err := report.Write(f.out)
-	if err := errors.Join(runErr, err); err != nil {
-		return err
-	}
-
-	line.Stop()
-	_, err = fmt.Fprintln(std.Out, path)
-	return err
-}
-
-// drawSweep shows the progress of the sweep and its current run.
-func drawSweep(line *progress.Line, p sweep.Progress) {
-	const unitsPerRun = 1000
-	done := int64(p.Done) * unitsPerRun
-	parts := []string{fmt.Sprintf("%d of %s", p.Done, format.Count(p.Total, "run")), "", p.Run}
-	if p.Left > 0 {
-		parts[1] = format.Duration(p.Left.Seconds()) + " left"
-	}
-
-	if j := p.Job; j.GetTotalSteps() > 0 {
-		done += unitsPerRun * j.Progress() / j.TotalSteps
-		parts = append(parts, jobview.Position(j, j.Progress()))
-		if j.Last != nil {
-			parts = append(parts, fmt.Sprintf("loss %.4f", j.Last.Loss))
+	for i, r := range runs {
+		if r.isFinished() {
+			continue
 		}
-		if j.Best != nil {
-			parts = append(parts, "best "+jobview.Score(j.Best)+jobview.ToySuffix(j))
+		last, err := train(ctx, r, func(u *coordpb.JobUpdate) { d.update(i, u, time.Now()) })
+		if err != nil {
+			return fmt.Errorf("run %s: %w", r.name, err)
+		}
+		d.end(i, last)
+
+		r.file, err = outputs.ReadJobFile(r.dir)
+		if err := cmp.Or(err, checkSameFiles(runs)); err != nil {
+			return err
+		}
+		if !r.isFinished() || d.finished() == len(runs) { // The caller writes the last report.
+			continue
+		}
+		if err := report.Write(io.Discard, f.out, f.out); err != nil {
+			f.logger.Warn("failed to render the report", "reason", err)
 		}
 	}
-
-	line.Draw(done, int64(p.Total)*unitsPerRun, parts...)
+	return nil
 }
 
-// progressLog logs the current run when it starts and then periodically. It replaces the progress
-// line if there is no terminal.
-type progressLog struct {
-	logger *slog.Logger
-	run    string
-	at     time.Time
-}
-
-func (l *progressLog) show(p sweep.Progress, now time.Time) {
-	const interval = 30 * time.Second
-	loggedRecently := p.Run == l.run && now.Sub(l.at) < interval
-	if p.Job == nil || loggedRecently {
-		return
+func checkFinished(jobs []*coordpb.Job) error {
+	for _, j := range jobs {
+		if j.Status != coordpb.StatusFinished {
+			return fmt.Errorf("%d of %d runs have no result; the first: %s is %s: %s",
+				len(jobs)-sweep.Count(jobs, coordpb.StatusFinished), len(jobs), j.Name, j.Status, j.Reason)
+		}
 	}
-	l.at = now
-	l.run = p.Run
-	attrs := []any{"run", p.Run, "step", p.Job.Progress(), "of", p.Job.TotalSteps}
-	if p.Left > 0 {
-		attrs = append(attrs, "sweep_left", format.Duration(p.Left.Seconds()))
-	}
-	l.logger.Info("run in progress", attrs...)
-}
-
-// These defaults apply to the embedded model, on which the paper's 100 epochs would take hours.
-const (
-	embeddedSteps        = 50
-	embeddedEvalEvery    = 25
-	embeddedTarget       = 8
-	embeddedFineTuningLR = 1e-3 // Short runs need a higher learning rate.
-)
-
-var embeddedNote = fmt.Sprintf("On the embedded model, prompt lengths of 20 or more are divided by five, and the "+
-	"defaults are --steps %d, --eval-every %d, --max-target-length %d and --lrs ft=%g.",
-	embeddedSteps, embeddedEvalEvery, embeddedTarget, embeddedFineTuningLR)
-
-// withEmbeddedBudget returns the request with those defaults in place of the choices that it lacks.
-func withEmbeddedBudget(request resolver.Request) resolver.Request {
-	if request.Steps == 0 && request.Epochs == 0 {
-		request.Steps = embeddedSteps
-		request.EvalEvery = cmp.Or(request.EvalEvery, new(int64(embeddedEvalEvery)))
-	}
-	request.MaxTargetLength = cmp.Or(request.MaxTargetLength, embeddedTarget)
-	return request
+	return nil
 }

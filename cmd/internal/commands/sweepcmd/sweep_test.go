@@ -1,6 +1,7 @@
 package sweepcmd
 
 import (
+	"encoding/json"
 	"fmt"
 	"io"
 	"log/slog"
@@ -8,6 +9,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -15,196 +17,192 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
-	"github.com/dptune/dpt/cmd/internal/commands/cmdtest"
-	"github.com/dptune/dpt/cmd/internal/flags/jobflags"
 	"github.com/dptune/dpt/cmd/internal/localworkers"
 	"github.com/dptune/dpt/cmd/internal/sweep"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/internal/testutil"
-	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/tiny"
 )
 
-// gridOf returns the grid for the sweep's own flags and the shared job flags in args.
-func gridOf(t *testing.T, f sweepFlags, family job.Family, args ...string) (sweep.Grid, error) {
+// resolve returns the runs of a command line.
+func resolve(t *testing.T, args string) (*sweeper, []*run, error) {
 	t.Helper()
-	cmd := cli.NewCommand("dpt sweep", "", "")
-	shared := jobflags.BindShared(cmd)
-	require.NoError(t, cmd.Parse(args))
-	request, columnTask, err := shared.Shared(t.Context(), nil, io.Discard)
-	require.NoError(t, err)
-
-	return f.grid(cmd, request, columnTask, map[string]job.Family{f.backbones()[0]: family})
+	f := newSweeper()
+	f.logTo(io.Discard, slog.New(slog.DiscardHandler), new(sync.Map))
+	require.NoError(t, f.cmd.Parse(testutil.Fields("--out out "+args)))
+	runs, err := f.resolveRuns(t.Context())
+	return f, runs, err
 }
 
-// Without --models, presets are scaled down unless flags override them.
-func TestSweepOfTheEmbeddedModel(t *testing.T) {
-	paper := job.PaperSettings()
-	for _, c := range []struct {
-		name          string
-		flags         sweepFlags
-		args          []string
-		steps, every  int64
-		target        int
-		length, short int     // These are the prompt lengths of dpt and the short respt.
-		tuning        float64 // tuning is the fine-tuning learning rate.
-	}{
-		{"embedded", sweepFlags{}, nil, embeddedSteps, embeddedEvalEvery, embeddedTarget, 20, 10, embeddedFineTuningLR},
-		{"flags", sweepFlags{lengths: []string{"7"}, lrs: []string{"ft=0.5", "dpt=1"}},
-			[]string{"--steps", "7", "--max-target-length", "3"}, 7, paper.EvalEvery, 3, 7, 10, 0.5},
-		{"epochs", sweepFlags{},
-			[]string{"--epochs", "2", "--lr", "0.1"}, 0, paper.EvalEvery, embeddedTarget, 20, 10, 0},
-		{"own model", sweepFlags{models: []string{"m"}}, nil, 0, paper.EvalEvery, paper.MaxTargetLength, 100, 10, 0},
-	} {
-		c.flags.preset = "table1"
-		g, err := gridOf(t, c.flags, job.EncoderDecoder, c.args...)
-		require.NoError(t, err)
-		got := g.Settings
-		assert.Equal(t, c.steps, got.Steps, c.name)
-		assert.Equal(t, c.every, got.EvalEvery, c.name)
-		assert.Equal(t, c.target, got.MaxTargetLength, c.name)
-
-		has := func(want sweep.Variant) {
-			for _, p := range g.Variants {
-				if p.Method == want.Method && p.Length == want.Length && (want.Method != "ft" || p.LR == want.LR) {
-					return
-				}
-			}
-			assert.Fail(t, fmt.Sprintf("%s: prompts %+v, want %+v among them", c.name, g.Variants, want))
-		}
-		has(sweep.Variant{Method: "dpt", Length: c.length})
-		has(sweep.Variant{Method: "respt", Length: c.short})
-		has(sweep.Variant{Method: "ft", LR: c.tuning})
-	}
+func mustResolve(t *testing.T, args string) []*run {
+	t.Helper()
+	_, runs, err := resolve(t, args)
+	require.NoError(t, err, args)
+	return runs
 }
 
-func TestAmbiguousRatesAreRejected(t *testing.T) {
-	for rates, want := range map[string]bool{"pt=1,3": true, "3,pt=1": false, "pt=1,pt=3": false} {
-		f := sweepFlags{preset: "table1", lrs: strings.Split(rates, ",")}
-		_, err := gridOf(t, f, job.EncoderDecoder)
-		require.Equalf(t, want, err != nil, "--lrs %s: got %v: %t", rates, err, want)
-		if want {
-			assert.ErrorContainsf(t, err, "write pt=3,", "--lrs %s", rates)
-		}
-	}
+const ownData = " --model model --data train.csv --text-column text "
+
+// enterProject changes to a directory with the files of ownData.
+func enterProject(t *testing.T) {
+	t.Chdir(t.TempDir())
+	require.NoError(t, os.CopyFS("model", tiny.FS()))
+	writeRows(t, "text")
 }
 
-// A run has the settings that dpt train resolves for its model, task and method.
-func TestSweepAppliesTheRecipeToEachRun(t *testing.T) {
-	type resolved struct {
-		layers, optimizer string
-		length, micro     int
-		lr                float64
-	}
-
-	task := filepath.Join(t.TempDir(), "rewrite.toml")
-	require.NoError(t, os.WriteFile(task, []byte("name = 'rewrite'\nsource = '{a}'\nanswer = 'b'\n"), 0o644))
-	for _, c := range []struct {
-		task, method string
-		family       job.Family
-		args         string
-		want         resolved
-	}{
-		{task, "dpt", job.EncoderDecoder, "", resolved{"all", "muon", 32, 0, 0.3}},
-		{task, "dpt", job.Decoder, "", resolved{"all", "muon", 32, 0, 0.1}},
-		{task, "pt", job.EncoderDecoder, "--micro-batch 4", resolved{"", "adamw", 32, 4, 0.3}},
-		{"rte", "dpt", job.EncoderDecoder, "--recipe paper", resolved{"input", "adamw", 100, 0, 0.3}},
-		{"rte", "dpt", job.EncoderDecoder, "", resolved{"input", "adamw", 20, 0, 0.3}},
-		{"rte", "ft", job.EncoderDecoder, "", resolved{"", "adamw", 20, 8, 1e-4}},
-		{"rte", "ft", job.EncoderDecoder, "--lr 0.3", resolved{"", "adamw", 20, 8, 0.3}},
-	} {
-		f := sweepFlags{preset: "custom", models: []string{"m"}, tasks: []string{c.task}, methods: []string{c.method}}
-		g, err := gridOf(t, f, c.family, append(strings.Fields(c.args), "--data", filepath.Dir(task))...)
-		require.NoError(t, err)
-		r, err := g.RunSettings(g.Runs()[0])
-		require.NoError(t, err)
-
-		got := resolved{r.PromptLayers, r.Optimizer, r.PromptLength, r.MicroBatch, r.LR}
-		assert.Equalf(t, c.want, got, "%s on %s, %s %s", c.method, c.task, c.family, c.args)
-	}
-}
-
-// The template of a task that the columns define depends on the model, as in dpt train. Every
-// method is scored on the same holdout.
-func TestSweepResolvesColumnsForEachModel(t *testing.T) {
+func writeRows(t *testing.T, word string) {
 	rows := "text,label\n"
 	for i := range 100 {
-		rows += fmt.Sprintf("text %d,%s\n", i, []string{"no", "yes"}[i%2])
+		rows += fmt.Sprintf("%s %d,%s\n", word, i, []string{"no", "yes"}[i%2])
 	}
-	data := cmdtest.WriteFile(t, t.TempDir(), "train.csv", rows)
+	testutil.WriteFile(t, "train.csv", []byte(rows))
+}
 
-	for _, c := range []struct {
-		models []string
-		family job.Family
-		want   string
-	}{
-		{[]string{"intfloat/e5-small-v2@" + strings.Repeat("a", 40)}, job.Encoder, "query: {text}"},
-		{[]string{"sentence-transformers/all-MiniLM-L6-v2"}, job.Encoder, "{text}"},
-		{nil, job.EncoderDecoder, "{text}"},
+func TestPresetsHaveThePapersRuns(t *testing.T) {
+	for preset, want := range map[string]int{
+		"table1": 120, "fewshot": 216, "bottleneck": 96, "length": 108, "short": 36, "overparam": 9, "rank": 3,
 	} {
-		f := sweepFlags{preset: "custom", models: c.models, methods: []string{"head", "lora"}}
-		g, err := gridOf(t, f, c.family, "--data", data, "--text-column", "text", "--label-column", "label")
-		require.NoError(t, err)
-		require.NoError(t, checkSplits(g))
-		require.NotEmpty(t, g.Runs())
-
-		for _, run := range g.Runs() {
-			s, err := g.RunSettings(run)
-			require.NoError(t, err)
-			assert.Equal(t, run.Model, s.Model, run.Key())
-			assert.Equal(t, c.want, s.TaskConfigs[0].Source, run.Key())
-			assert.True(t, s.TaskConfigs[0].Holdout, run.Key())
-		}
+		assert.Len(t, mustResolve(t, "--preset "+preset), want, preset)
 	}
 }
 
-// A missing split is rejected, and a custom task supplies its own data directory.
-func TestSweepChecksSplits(t *testing.T) {
-	dir := t.TempDir()
-	description := cmdtest.WriteFile(t, dir, "own.toml", "name = \"own\"\nsource = \"{a}\"\nanswer = \"b\"\n")
-	cmdtest.WriteFile(t, dir, "train.csv", "a,b\n1,2\n")
-	f := sweepFlags{preset: "custom", tasks: []string{description}}
-	g, err := gridOf(t, f, job.EncoderDecoder)
-	require.NoError(t, err)
-	require.Len(t, g.Tasks, 1)
-	assert.Equal(t, "own", g.Tasks[0])
-	assert.Len(t, g.Settings.TaskConfigs, 1)
-	assert.Equal(t, dir, g.Settings.Data)
-
-	err = checkSplits(g)
-	assert.ErrorContains(t, err, "task own has no val split in "+dir, "want one that names the val split")
-
-	cmdtest.WriteFile(t, dir, "validation.csv", "a,b\n1,2\n")
-	assert.NoError(t, checkSplits(g))
-
-	g.Settings.Template = "t5"
-	err = checkSplits(g)
-	assert.ErrorContains(t, err, `no template "t5"`, "want one about the template")
+func TestAxesApplyToTheMethodsThatHaveThem(t *testing.T) {
+	enterProject(t)
+	const generation = ownData + "--target-column label "
+	for args, want := range map[string]string{
+		"--preset table1 --tasks cb --methods ft,respt": "ft lr0.001, respt c10 b400 lr0.3, respt c20 b400 lr0.3",
+		"--methods respt --bottlenecks 2,4":             "respt c20 b2 lr0.3, respt c20 b4 lr0.3",
+		"--methods dpt,respt --bottlenecks 2":           "dpt c20 b2 lr0.3, respt c20 b400 lr0.3",
+		"--methods pt,lora --lrs 1,pt=2,pt=3":           "pt c20 lr2, pt c20 lr3, lora lr1",
+		"--methods pt,lora --vary lora-rank=1,2":        "pt c20 lr0.3, lora lr0.003, lora lr0.003",
+		`--method lora --vary target-modules="q,v",o`:   "lora lr0.003, lora lr0.003",
+		generation + "--methods dpt,pt":                 "per-layer dpt c32 b16 lr0.3, pt c32 lr30",
+		generation + "--preset short --method dpt":      "dpt c6 b2 lr0.3, dpt c10 b2 lr0.3",
+	} {
+		var got []string
+		for _, r := range mustResolve(t, args+" --seed 1") {
+			name, _ := sweep.ParseJobName(r.name)
+			got = append(got, name.Method)
+		}
+		assert.Equal(t, want, strings.Join(got, ", "), args)
+	}
 }
 
-func TestProgressLogReportsNewRunsAndLongOnes(t *testing.T) {
+func TestInvalidAxesAreRefused(t *testing.T) {
+	for args, want := range map[string]string{
+		"--methods pt --bottlenecks 2,4": "--bottleneck 2 has no effect",
+		"--methods pt --lora-r 2":        "--lora-r has no effect",
+		"--lrs pt=3":                     "--lr 3 has no effect",
+		"--steps 2 --vary epochs=1,2":    "--epochs 1 has no effect",
+		"--seed 7 --seeds 1,2":           "--seed has no effect",
+		"--lrs pt=1,3":                   "write pt=3,",
+		"--lrs 1 --vary lr=3":            "varied twice",
+		"--vary threads=1,2":             "want a job flag",
+		"--vary lr":                      "want FLAG=A,B,C",
+		"--vary batch-size=x":            "want an integer",
+		"--seeds x":                      "want integers",
+		"--shard 2/2":                    "want I/N",
+	} {
+		_, _, err := resolve(t, args)
+		assert.ErrorContains(t, err, want, args)
+	}
+}
+
+func TestOnlyThePapersPresetsTakeItsRecipe(t *testing.T) {
+	enterProject(t)
+	const args = "--model model --data . --tasks record --methods dpt --preset "
+	assert.Equal(t, "standard", mustResolve(t, args+"custom")[0].settings.Recipe)
+	assert.Equal(t, "paper", mustResolve(t, args+"table1")[0].settings.Recipe)
+	assert.Equal(t, int64(50), mustResolve(t, args+"fewshot")[0].settings.EvalEvery)
+}
+
+func TestEveryMethodIsScoredOnTheHoldout(t *testing.T) {
+	enterProject(t)
+	runs := mustResolve(t, ownData+"--label-column label --methods head,lora --lrs 0.1,0.2 --seeds 1")
+	require.Len(t, runs, 3, "the fit of a head has no learning rate")
+	for _, r := range runs {
+		assert.True(t, r.settings.TaskConfigs[0].Holdout, r.name)
+	}
+}
+
+func TestShardsPartitionAGrowingGrid(t *testing.T) {
+	names := func(args string) (list []string) {
+		for _, r := range mustResolve(t, "--methods dpt,pt,lora "+args) {
+			list = append(list, r.name)
+		}
+		return list
+	}
+	assert.ElementsMatch(t, names(""), append(names("--shard 0/2"), names("--shard 1/2")...))
+	assert.Subset(t, names("--shard 1/2"), names("--shard 1/2 --seeds 1,2"))
+}
+
+func TestRunIsReusedOnlyWithTheSameFiles(t *testing.T) {
+	enterProject(t)
+	require.NoError(t, os.Mkdir("out", 0o755))
+	plan := func(args string) ([]*run, error) {
+		f, runs, err := resolve(t, ownData+"--target-column label --steps 1 "+args)
+		require.NoError(t, err)
+		_, err = f.plan(t.Context(), runs)
+		return runs, err
+	}
+
+	runs, err := plan("--seeds 2")
+	require.NoError(t, err)
+	file, err := json.Marshal(outputs.JobFile{Settings: runs[0].spec, Finished: true, Step: 1})
+	require.NoError(t, err)
+	require.NoError(t, os.MkdirAll(runs[0].dir, 0o755))
+	testutil.WriteFile(t, filepath.Join(runs[0].dir, "job.json"), file)
+
+	runs, err = plan("--seeds 1,2 --lrs 0.3")
+	require.NoError(t, err)
+	assert.False(t, runs[0].isFinished())
+	assert.True(t, runs[0].settings.SkipUntuned, "the finished run has the baseline")
+	assert.True(t, runs[1].isFinished())
+
+	writeRows(t, "edited")
+	_, err = plan("--seeds 1,2")
+	assert.ErrorContains(t, err, "eval_digest is")
+}
+
+func TestMissingSplitIsReportedBeforeTraining(t *testing.T) {
+	enterProject(t)
+	testutil.WriteFile(t, "own.toml", []byte("name = 'own'\nsource = '{text}'\nanswer = 'label'\n"))
+	f, runs, err := resolve(t, "--tasks own.toml")
+	require.NoError(t, err)
+	_, err = f.plan(t.Context(), runs)
+	assert.ErrorContains(t, err, "task own has no val split")
+}
+
+func TestProgressIsLoggedWithTheTimeOfTheRemainingSteps(t *testing.T) {
 	var text strings.Builder
-	log := progressLog{logger: slog.New(slog.NewTextHandler(&text, nil))}
-	log.show(sweep.Progress{}, time.Unix(0, 0))
-	for step, run := range []string{"a", "a", "a", "b", "b"} {
-		j := &coordpb.Job{Step: int64(step), TotalSteps: 9}
-		log.show(sweep.Progress{Run: run, Job: j}, time.Unix(20*int64(step), 0))
+	d := display{
+		jobs:   []*coordpb.Job{{Name: "a"}, {Status: coordpb.StatusQueued, TotalSteps: 3600}},
+		logger: slog.New(slog.NewTextHandler(&text, nil)),
+	}
+	for step := range int64(4) {
+		j := &coordpb.Job{Status: coordpb.StatusRunning, Step: step, TotalSteps: 9, Seconds: float64(step)}
+		d.update(0, &coordpb.JobUpdate{Job: j}, time.Unix(20*step, 0))
 	}
 	got := regexp.MustCompile(`run=.*`).FindAllString(text.String(), -1)
-	assert.Equal(t, []string{"run=a step=0 of=9", "run=a step=2 of=9", "run=b step=3 of=9"}, got)
+	assert.Equal(t, []string{"run=a step=0 of=9", "run=a step=2 of=9 left=1h0m7s"}, got)
 }
 
-func TestOnlyThePapersPresetsTrainLargeTasksFor100Epochs(t *testing.T) {
-	for preset, want := range map[string]string{"table1": "paper", "custom": "standard"} {
-		f := sweepFlags{preset: preset, models: []string{"m"}, tasks: []string{"record"}, methods: []string{"dpt"}}
-		g, err := gridOf(t, f, job.EncoderDecoder, "--data", t.TempDir())
-		require.NoError(t, err)
-
-		s, err := g.RunSettings(g.Runs()[0])
-		require.NoError(t, err)
-		assert.Equal(t, want, s.Recipe, preset)
+func TestEachWarningIsLoggedOnce(t *testing.T) {
+	var text strings.Builder
+	var f sweeper
+	f.logTo(io.Discard, slog.New(slog.NewTextHandler(&text, nil)), new(sync.Map))
+	for i, task := range []string{"cb", "cb", "rte"} {
+		f.jobLogger.Warn("truncated", "task", task, "examples", i)
 	}
+	assert.Equal(t, 2, strings.Count(text.String(), "truncated"))
+}
+
+func TestEveryLocalWorkerHasAMicroBatch(t *testing.T) {
+	demand, err := demandOf(job.Spec{BatchSize: 7, MicroBatch: 2}, "")
+	require.NoError(t, err)
+	assert.Equal(t, 4, localworkers.Machine{Cores: 192, Memory: 64 << 30}.Count(demand))
 }
 
 func TestLocalSweepRefusesCredentials(t *testing.T) {
@@ -212,15 +210,6 @@ func TestLocalSweepRefusesCredentials(t *testing.T) {
 	args := []string{"--out", t.TempDir(), "--token-file", "token"}
 	assert.Equal(t, cli.ExitUsage, cli.Run(t.Context(), Sweep(), args, cli.IO{Out: &stderr, Err: &stderr}))
 	assert.Contains(t, stderr.String(), "--token-file has no effect on a local sweep")
-}
-
-func TestSweepStatesTheRecipesStepLimitInsteadOfItsEpochs(t *testing.T) {
-	var stdout, stderr strings.Builder
-	model := filepath.Join(t.TempDir(), "model")
-	require.NoError(t, checkpoint.CopyModel(model, tiny.FS(), nil))
-	args := testutil.Fields("--preset custom --tasks cb --methods ft --dry-run --out unused --models " + model)
-	require.Equal(t, cli.ExitDone, cli.Run(t.Context(), Sweep(), args, cli.IO{Out: &stdout, Err: &stderr}), &stderr)
-	assert.Contains(t, stdout.String(), "of up to 192 steps")
 }
 
 func TestDryRunStatesTheCost(t *testing.T) {
@@ -231,37 +220,8 @@ func TestDryRunStatesTheCost(t *testing.T) {
 	code := cli.Run(t.Context(), Sweep(), args, cli.IO{Out: &stdout, Err: &stderr})
 	require.Equal(t, cli.ExitDone, code, stderr.String())
 
-	assert.Regexp(t, `^Sweep: 12 runs of 2 steps each, with the recipe \w+\n`, stdout.String())
-	assert.Regexp(t, `-cb-dpt\S*: 6 runs of 2 steps, \d`, stdout.String())
+	assert.Regexp(t, `^Sweep: 12 runs, with the recipe \w+\n`, stdout.String())
+	assert.Regexp(t, `6 runs like \S*-cb-dpt\S*: 2 steps and \d`, stdout.String())
 	assert.Regexp(t, `Total: 12 steps, \d.* on this machine, plus 6 runs of full fine-tuning`, stdout.String())
 	assert.NoDirExists(t, out)
-}
-
-func TestDefaultWorkersHaveWorkInEveryRun(t *testing.T) {
-	const gib = 1 << 30
-	for _, c := range []struct {
-		name    string
-		machine localworkers.Machine
-		methods []string
-		args    string
-		want    int
-	}{
-		{"one core", localworkers.Machine{Cores: 1, Memory: 64 * gib}, []string{"dpt"}, "", 1},
-		{"a small batch", localworkers.Machine{Cores: 16, Memory: 64 * gib}, []string{"dpt"}, "--batch-size 1", 1},
-		{"many cores", localworkers.Machine{Cores: 192, Memory: 64 * gib}, []string{"dpt"},
-			"--batch-size 7 --micro-batch 2", 4},
-		{"little memory", localworkers.Machine{Cores: 192, Memory: 3 * gib}, []string{"dpt"},
-			"--batch-size 16 --micro-batch 1", 2},
-		{"the run with the least work", localworkers.Machine{Cores: 192, Memory: 64 * gib}, []string{"dpt", "ft"},
-			"--batch-size 4", 2},
-	} {
-		f := sweepFlags{preset: "table1", tasks: []string{"cb"}, methods: c.methods}
-		grid, err := gridOf(t, f, job.EncoderDecoder, strings.Fields(c.args)...)
-		require.NoError(t, err, c.name)
-
-		var log strings.Builder
-		logger := slog.New(slog.NewTextHandler(&log, nil))
-		assert.Equal(t, c.want, defaultWorkers(t.Context(), c.machine, grid, logger, io.Discard), c.name)
-		assert.Empty(t, log.String(), c.name)
-	}
 }

@@ -106,7 +106,7 @@ func readResumable(dir string, r ResumeOptions) (*outputs.JobFile, error) {
 		return nil, err
 	case f == nil:
 		return nil, errors.New("it has no job.json; pass the output directory of dpt train or dpt-coord")
-	case f.Flags["queue"] == "true":
+	case f.Submitted != nil || f.Flags["queue"] == "true":
 		return nil, errors.New("it belongs to a queue; pass --coord and the job's name")
 	case f.Request == nil:
 		return nil, fmt.Errorf("its job.json has no settings: %w", job.ErrOtherFormat)

@@ -109,7 +109,7 @@ func (f *Flags) checkColumns(data string, hasModel bool) (*resolver.Columns, err
 	statErr := cli.ExistingFile(data)
 	onlyRemote := f.InspectRemote != nil && statErr != nil
 	switch {
-	case f.cmd.Changed("task") || f.cmd.Changed("tasks"):
+	case f.cmd.Changed("task"):
 		return nil, f.cmd.Usagef("--task cannot be combined with column flags; set the columns in the task config")
 	case data == "":
 		return nil, f.cmd.Usagef("--data is missing; pass the file that has these columns")

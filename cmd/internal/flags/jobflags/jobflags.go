@@ -19,9 +19,6 @@ import (
 	"github.com/dptune/dpt/model/optim"
 )
 
-// fromRecipe describes the default of a flag that a recipe can set.
-const fromRecipe = "from the recipe"
-
 // Flags holds the flags that are bound to a request for a job.
 type Flags struct {
 	// Continued is passed to [resolver.Loader].
@@ -57,26 +54,30 @@ func Bind(cmd *cli.Command) *Flags {
 	g.Int(&s.MixtureLimit, "mixture-limit", "cap each task's size at `K` examples when weighting a "+
 		"proportional mixture",
 		notZero).DefaultText("262144")
-	g.Int(&s.Shots, "shots", "train on `K` randomly sampled examples (the paper uses 8, 16 and 32); 0 uses all")
+	if !cmd.Has("shots") { // That of a sweep takes a list.
+		g.Int(&s.Shots, "shots",
+			"train on `K` randomly sampled examples (the paper uses 8, 16 and 32); 0 uses all")
+	}
 	g.Uint64(optional(f, "seed", &s.Seed, defaults.Seed), "seed", "seed the initialization and the data order")
 
 	f.bindColumns()
 
 	g = f.group("Prompt")
 	g.Choice(&s.Method, "method", methodHelp(), adapter.MethodNames()...).
-		DefaultText(fromRecipe)
+		DefaultText("dpt, or head for an encoder with few or long texts")
 	g.Int(&s.PromptLength, "prompt-length", "use `N` virtual tokens (c in the paper)",
-		notZero).Alias("num-virtual-tokens").DefaultText(fromRecipe)
+		notZero).Alias("num-virtual-tokens").
+		DefaultText("32, SuperGLUE 20, classifiers 4, recipe paper 100")
 	g.Choice(&s.PromptLayers, "prompt-layers", "prepend DPT's prompt to the source (input), or give each attention "+
 		"sublayer of the decoder, or all of them, its own prompt of extra keys and values", adapter.PromptLayers...).
-		DefaultText(fromRecipe)
+		DefaultText("all, or input for a T5 with SuperGLUE or a linear head, and for recipe paper")
 	bottleneck, bottleneckDefault := bottleneckHelp()
 	g.Int(&s.Bottleneck, "bottleneck", bottleneck, notZero).
-		DefaultText(fromRecipe + ", or " + bottleneckDefault + ", per-layer dpt 4")
+		DefaultText("dpt up to 16 in recipe standard, or else " + bottleneckDefault)
 	g.Choice(&s.InitFrom, "init-from", "initialize from a normal distribution (gaussian), from U(-0.5, 0.5) as in "+
 		"the paper's code (uniform), from embeddings of the 5,000 most frequent tokens (vocabulary), or from label "+
 		"embeddings followed by such tokens (labels)", adapter.InitFroms...).
-		DefaultText(fromRecipe + ", or " + initFromDefault())
+		DefaultText("dpt vocabulary in recipe standard and uniform in paper, or else " + initFromDefault())
 	g.Float(&s.InitStd, "init-std", "set the standard deviation of Gaussian initialization", notZero).
 		DefaultText(fmt.Sprint(defaults.InitStd))
 	g.String(&s.InitText, "init-text", "initialize from the token embeddings of `TEXT`, repeated to the prompt length",
@@ -86,29 +87,21 @@ func Bind(cmd *cli.Command) *Flags {
 
 	g = f.group("LoRA")
 	g.Int(&s.LoRARank, "lora-r", "set the rank of the updates", notZero).
-		DefaultText(fromRecipe + ", or 8").Alias("lora-rank")
+		DefaultText("8").Alias("lora-rank")
 	g.Float(&s.LoRAAlpha, "lora-alpha", "scale the updates by this value divided by the rank", notZero).
 		DefaultText("the rank")
 	g.String(&s.LoRATargets, "target-modules", "adapt all-linear or the comma-separated `MODULES`, named as in "+
 		"Transformers: q,v in T5, query,value in BERT, and q_proj,v_proj in Llama and Qwen", cli.NotEmpty).
-		DefaultText(fromRecipe + ", or those two").Alias("lora-target-modules")
+		DefaultText("those two, or all-linear for a classifier").Alias("lora-target-modules")
 
 	g = f.group("Head")
 	g.Choice(&s.Head, "head", "predict with a classifier on the encoder output (linear) or with the decoder (lm)",
-		job.Heads...).DefaultText(fromRecipe)
+		job.Heads...).
+		DefaultText("auto, or lm for SuperGLUE and recipe paper")
 	g.Float(&s.HeadLR, "head-lr", "set the peak learning rate of a linear head", notZero).
-		DefaultText("from the recipe, or 0.005")
+		DefaultText("0.005, or 0.0001 for an encoder")
 	g.Choice(&s.ClassWeights, "class-weights", "weight the loss of a linear head by inverse class frequency (balanced)",
 		adapter.ClassWeightings...).DefaultText("none")
-	f.bindTraining()
-	return f
-}
-
-// BindShared binds only the data, training and evaluation flags, which a sweep's jobs share.
-func BindShared(cmd *cli.Command) *Flags {
-	f := &Flags{cmd: cmd}
-	f.bindData(f.group("Data"))
-	f.bindColumns()
 	f.bindTraining()
 	return f
 }
@@ -149,7 +142,8 @@ func (f *Flags) bindData(g *cli.Group) {
 	g.String(&s.ValData, "val-data", "validate on the file or directory `PATH`", cli.NotEmpty).
 		DefaultText("part of --data")
 	g.String(&s.Template, "template", "format examples with template `NAME`: dpt, paper, t5, record for wsc, or "+
-		"one from the task config", cli.NotEmpty).DefaultText(fromRecipe)
+		"one from the task config", cli.NotEmpty).
+		DefaultText("t5, or paper for that recipe, if the task has it, or else dpt")
 	flags.BindSourcePrefix(g, optional(f, "source-prefix", &s.SourcePrefix, "")).
 		DefaultText(`"query: " for E5, and otherwise none`)
 }
@@ -159,27 +153,34 @@ func (f *Flags) bindTraining() {
 	defaults := job.PaperSettings()
 
 	g := f.group("Training")
+	recipe := "standard, or demo for the embedded model or data"
+	if f.cmd.Has("preset") {
+		recipe = "paper for the paper's presets with T5 on SuperGLUE, or else as in dpt train"
+	}
 	g.Choice(&s.Recipe, "recipe", "take the defaults from a budget that follows the data (standard) or from the "+
-		"authors' 100 epochs (paper); explicit flags take precedence", resolver.Recipes...).
-		DefaultText("standard, or demo for the embedded model or data")
+		"authors' 100 epochs (paper); explicit flags take precedence, and --dry-run lists every value",
+		resolver.Recipes...).
+		DefaultText(recipe)
 	g.Int(&s.Epochs, "epochs", "train for `N` epochs", notZero).Alias("num-train-epochs").
-		DefaultText(fromRecipe)
+		DefaultText("up to 10, recipe paper 100")
 	g.Int64(&s.Steps, "steps", "train for `N` optimizer steps; 0 uses --epochs").
 		Alias("max-steps").DefaultText("--epochs")
 	g.Int(&s.BatchSize, "batch-size", "set the global batch size; it is shared by all workers", notZero).
-		DefaultText(fromRecipe)
+		DefaultText("16, or 32 for ReCoRD and most encoder jobs")
 	g.Int(&s.MicroBatch, "micro-batch", "assign work in units of `N` examples, at most --batch-size",
-		notZero).DefaultText(fromRecipe + ", or the fewest that do not slow down one worker")
+		notZero).DefaultText("the fewest that do not slow down one worker, or 8 for ft")
 	g.Bool(optional(f, "group-by-length", &s.GroupByLength, false), "group-by-length",
 		"batch examples of similar length together, so that workers finish a step at the same time").
-		DefaultText(fromRecipe)
+		DefaultText("true for recipe standard")
 	g.Bool(optional(f, "exact-gradients", &s.ExactGradients, false), "exact-gradients",
 		"sum the gradients of per-layer prompts and LoRA without rounding them, which sends up to ten times as much").
-		DefaultText(fromRecipe)
+		DefaultText("true for recipe paper")
 	g.Choice(&s.Optimizer, "optimizer", "update with AdamW (adamw), or orthogonalize the momentum of the low-rank "+
-		"factors of DPT and LoRA (muon)", optim.Optimizers...).DefaultText(fromRecipe)
+		"factors of DPT and LoRA (muon)", optim.Optimizers...).
+		DefaultText("muon where DPT is per-layer by default, or else adamw")
 	g.Float(optional(f, "lr", &s.LR, 0), "lr", "set the peak learning rate").
-		Alias("learning-rate").DefaultText(fromRecipe)
+		Alias("learning-rate").
+		DefaultText("by method and model")
 	g.Float(optional(f, "warmup", &s.Warmup, defaults.Warmup), "warmup", "warm up for this fraction of the steps, "+
 		"or this many steps if above 1; the rate then decays linearly to 0").Alias("warmup-ratio")
 	g.Float(optional(f, "weight-decay", &s.WeightDecay, defaults.WeightDecay), "weight-decay",
@@ -188,9 +189,11 @@ func (f *Flags) bindTraining() {
 		"clip the global gradient norm; 0 disables clipping")
 	g.Int(&s.MaxSourceLength, "max-source-length", "truncate sources to `N` tokens; </s> counts, but not the prompt; "+
 		"an encoder reads a source beyond its own maximum length in windows",
-		notZero).DefaultText(fromRecipe)
+		notZero).
+		DefaultText("512 or what the data needs, recipe paper 256")
 	g.Int(&s.MaxTargetLength, "max-target-length", "truncate targets and generated outputs to `N` tokens",
-		notZero).DefaultText(fromRecipe)
+		notZero).
+		DefaultText("what the data needs, recipe paper 128")
 
 	for name, advice := range hints {
 		if !f.cmd.Has(name) {
@@ -200,7 +203,8 @@ func (f *Flags) bindTraining() {
 
 	g = f.group("Evaluation")
 	g.Int64(optional(f, "eval-every", &s.EvalEvery, 0), "eval-every",
-		"evaluate every `N` steps; 0 evaluates every epoch and -1 never").Alias("eval-steps").DefaultText(fromRecipe)
+		"evaluate every `N` steps; 0 evaluates every epoch and -1 never").Alias("eval-steps").
+		DefaultText("up to 10 times, recipe paper 0")
 	g.Choice(&s.EvalSplit, "eval-split", "evaluate and select the best adapter on `SPLIT`: val or train",
 		"val", "validation", "train").DefaultText("val, if present")
 	g.Int(&s.MaxEvalSamples, "max-eval-samples",
@@ -208,12 +212,13 @@ func (f *Flags) bindTraining() {
 		DefaultText("all")
 	flags.BindMetrics(g, &s.Metrics).DefaultText("the task's")
 	g.String(&s.MetricForBest, "metric-for-best", "select the best step by `METRIC`: a metric of the task, first "+
-		"(the task's first metric), mean or loss", cli.NotEmpty).DefaultText(fromRecipe).Alias("metric-for-best-model")
+		"(the task's first metric), mean or loss", cli.NotEmpty).
+		DefaultText("first, or mean for a linear head and recipe demo").Alias("metric-for-best-model")
 	g.Bool(optional(f, "eval-first", &s.EvalFirst, false), "eval-first", "also evaluate before the first step").
-		DefaultText(fromRecipe)
+		DefaultText("true for recipe demo")
 	g.Int(optional(f, "patience", &s.Patience, 0), "patience", "stop after `N` consecutive evaluations without "+
 		"improvement; 0 disables early stopping; does not change the learning rate schedule").
-		DefaultText("from the recipe, or 0")
+		DefaultText("2 or 3 if recipe standard chooses the length, or else 0")
 }
 
 // FindData replaces a hub dataset in s with its directory, downloading it if necessary.

@@ -82,12 +82,9 @@ func TestReadingFlagsAreNeverIgnored(t *testing.T) {
 		f := Bind(cmd)
 		require.NoError(t, cmd.Parse(strings.Fields(args+" --text-column t --label-column l")))
 
-		_, jobErr := f.Resolve(t.Context(), log, io.Discard)
-		_, _, sweepErr := f.Shared(t.Context(), log, io.Discard)
-		for _, err := range []error{jobErr, sweepErr} {
-			assert.ErrorAs(t, err, new(*cli.UsageError), args)
-			assert.ErrorContains(t, err, want, args)
-		}
+		_, err := f.Resolve(t.Context(), log, io.Discard)
+		assert.ErrorAs(t, err, new(*cli.UsageError), args)
+		assert.ErrorContains(t, err, want, args)
 	}
 }
 

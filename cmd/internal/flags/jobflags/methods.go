@@ -36,7 +36,8 @@ func bottleneckHelp() (text, defaultText string) {
 			defaults = append(defaults, m.Name+" "+b.DefaultText)
 		}
 	}
-	return "set the inner dimension: " + strings.Join(meanings, ", "), strings.Join(defaults, ", ")
+	text = "set the inner dimension (b in the paper); it is " + strings.Join(meanings, ", ")
+	return text, strings.Join(defaults, ", ")
 }
 
 // initFromDefault describes the default of --init-from, which depends on the method.

@@ -22,7 +22,7 @@ import (
 // Resolve returns the settings of the job that the flags of [Bind] describe. The name of a dataset
 // on the hub becomes a URL for [FindData]. Warnings go to log, and download progress to w.
 func (f *Flags) Resolve(ctx context.Context, log *slog.Logger, w io.Writer) (*resolver.Resolved, error) {
-	request, err := f.sharedRequest()
+	request, err := f.parsedRequest()
 	if err != nil {
 		return nil, err
 	}
@@ -44,38 +44,8 @@ func (f *Flags) Resolve(ctx context.Context, log *slog.Logger, w io.Writer) (*re
 	return resolved, nil
 }
 
-// Shared returns the choices that the flags of [BindShared] make for all jobs of a sweep, and the
-// task that the column flags define, or nil.
-func (f *Flags) Shared(
-	ctx context.Context, log *slog.Logger, w io.Writer,
-) (resolver.Request, *resolver.ColumnTask, error) {
-	request, err := f.sharedRequest()
-	if err != nil {
-		return request, nil, err
-	}
-	if !f.hasColumns() && !dataset.IsDataFile(request.Data) {
-		return request, nil, nil
-	}
-
-	request.Columns, err = f.checkColumns(request.Data, true)
-	if err != nil {
-		return request, nil, err
-	}
-	task, err := f.loader(log, w).ColumnTask(ctx, request)
-	if err != nil {
-		return request, nil, f.Explain(err)
-	}
-	return request, task, nil
-}
-
-// Family returns the family of a model.
-func (f *Flags) Family(ctx context.Context, model string, log *slog.Logger) (job.Family, error) {
-	family, err := f.loader(log, io.Discard).Family(ctx, model)
-	return family, f.Explain(err)
-}
-
-// sharedRequest returns the request with the parsed flags, after checking the paths of its data.
-func (f *Flags) sharedRequest() (resolver.Request, error) {
+// parsedRequest returns the request with the parsed flags, after checking the paths of its data.
+func (f *Flags) parsedRequest() (resolver.Request, error) {
 	for _, copyToRequest := range f.optionals {
 		copyToRequest()
 	}

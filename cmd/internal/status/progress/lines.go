@@ -93,7 +93,7 @@ func (l *Lines) Show(u *coordpb.JobUpdate) {
 func (l *Lines) logJob() {
 	args := []any{
 		"job", l.job.Name, dataset.TaskAttr(l.spec.Task), "model", tiny.NameOf(l.spec.Model),
-		"method", l.spec.Method, "parameters", l.spec.Parameters, "examples", l.spec.TrainExamples,
+		"method", l.spec.MethodLabel(), "parameters", l.spec.Parameters, "examples", l.spec.TrainExamples,
 	}
 	if !l.job.OnlyFitsHead() {
 		args = append(args, "batch", l.spec.BatchSize, "lr", l.spec.LR, "step", l.job.Step, "steps", l.job.TotalSteps)

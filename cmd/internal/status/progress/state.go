@@ -74,7 +74,8 @@ func (s *state) apply(u *coordpb.JobUpdate, now time.Time) (started bool) {
 func (s *state) plan() string {
 	spec := s.spec
 	model, _, _ := strings.Cut(tiny.NameOf(spec.Model), "@")
-	text := fmt.Sprintf("Training %s (%s) on %s: ", spec.Method, format.Count(spec.Parameters, "parameter"), model)
+	text := fmt.Sprintf("Training %s (%s) on %s: ",
+		spec.MethodLabel(), format.Count(spec.Parameters, "parameter"), model)
 	if spec.OnlyFitsHead() {
 		return text + "one fit to " + format.Count(spec.TrainExamples, "example") + "."
 	}

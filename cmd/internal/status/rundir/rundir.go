@@ -30,9 +30,9 @@ var ErrNoRuns = errors.New("no run or sweep found")
 // Reader reads an output directory.
 type Reader struct {
 	Dir string
-	// Connect returns a client for a coordinator that is writing to Dir. If it is nil or the
+	// Connect returns a client for a coordinator that is writing to dir. If it is nil or the
 	// coordinator does not respond, the files are read instead.
-	Connect func(addrs []string) (*client.Client, error)
+	Connect func(dir string, addrs []string) (*client.Client, error)
 }
 
 // Status is a snapshot of a set of jobs.
@@ -126,7 +126,7 @@ func (r Reader) QueryCoordinator(ctx context.Context, dir string) (*coordpb.JobL
 		return nil, err
 	}
 
-	c, err := r.Connect(coord)
+	c, err := r.Connect(dir, coord)
 	if err != nil {
 		return nil, err
 	}
@@ -226,8 +226,8 @@ func ReadJob(dir, name string) (*coordpb.Job, error) {
 	}
 	j.Name = name
 
-	// A job's directory is that of its coordinator, one level below a queue's, or two below a sweep's.
-	owners := []string{dir, filepath.Join(dir, ".."), filepath.Join(dir, "..", "..")}
+	// A job's directory is that of its coordinator, or one level below a queue's.
+	owners := []string{dir, filepath.Join(dir, "..")}
 	if j.Status == coordpb.StatusRunning && !slices.ContainsFunc(owners, isRunning) { // The coordinator was killed.
 		j.Status = outputs.Stopped
 	}
@@ -236,80 +236,50 @@ func ReadJob(dir, name string) (*coordpb.Job, error) {
 
 // readSweep returns the runs of a sweep, or nil if the directory is not a sweep.
 func (r Reader) readSweep(ctx context.Context) (*Status, error) {
-	if _, err := os.Stat(filepath.Join(r.Dir, sweep.GridFile)); errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
+	plan, err := sweep.ReadPlan(r.Dir)
+	if err != nil || plan.Runs == nil {
+		return nil, err
 	}
-
-	grid, err := sweep.ReadGrid(r.Dir)
+	queue, err := r.QueryCoordinator(ctx, r.Dir)
+	if err != nil {
+		return nil, err
+	}
+	jobs, err := plan.Jobs(r.Dir, queue.GetJobs())
 	if err != nil {
 		return nil, err
 	}
 
-	list, err := r.QueryCoordinator(ctx, r.Dir)
-	if err != nil {
-		return nil, err
-	}
-
-	results, err := sweep.Read(r.Dir) // Read these last, so that a run that just ended is not missed.
-	if err != nil {
-		return nil, err
-	}
-
-	var jobs []*coordpb.Job
-	if list != nil {
-		jobs = list.Jobs
-	} else {
-		jobs, err = stoppedRuns(filepath.Join(r.Dir, sweep.RunsDir), results)
-		if err != nil {
-			return nil, err
-		}
-	}
-
-	o := sweep.NewOverview(grid, results, jobs, sweep.JobPrefix(r.Dir))
-
-	s := &Status{Jobs: o.Runs, Cluster: list.GetCluster(), live: list != nil}
-	for i := range o.Runs {
+	s := &Status{Jobs: jobs, Cluster: queue.GetCluster(), live: queue != nil}
+	for i, j := range jobs {
 		s.RunNumbers = append(s.RunNumbers, i+1)
-	}
-
-	s.Summary = fmt.Sprintf("%d of %s finished", o.Count(coordpb.StatusFinished), format.Count(o.Total, "run"))
-	if n := o.Count(coordpb.StatusFailed) + o.Count(coordpb.StatusCancelled); n > 0 {
-		s.Summary += fmt.Sprintf(", %d without a result", n)
-	}
-
-	switch {
-	case list != nil && o.SecondsLeft > 0:
-		s.Summary += fmt.Sprintf(", about %s left; %s", format.Duration(o.SecondsLeft), jobview.Cluster(list.Cluster))
-	case list != nil:
-		s.Summary += "; " + jobview.Cluster(list.Cluster)
-	case o.Count(coordpb.StatusFinished) < o.Total && !isRunning(r.Dir):
-		s.Summary += "; rerun dpt sweep to resume"
-	}
-
-	return s, nil
-}
-
-// stoppedRuns reads the unfinished runs of a sweep that is not running.
-func stoppedRuns(dir string, results []sweep.Result) (jobs []*coordpb.Job, err error) {
-	entries, err := os.ReadDir(dir)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil // The sweep used a remote coordinator.
-	} else if err != nil {
-		return nil, err
-	}
-
-	for _, e := range entries {
-		if slices.ContainsFunc(results, func(r sweep.Result) bool { return r.Key == e.Name() }) {
+		if queue != nil || j.Status != coordpb.StatusRunning {
 			continue
 		}
-		j, err := ReadJob(filepath.Join(dir, e.Name()), e.Name())
+
+		// A local run has its own coordinator.
+		run, err := r.readRuns(ctx, filepath.Join(r.Dir, sweep.RunsDir, j.Name), j.Name)
 		if err != nil {
 			return nil, err
 		}
-		if j != nil {
-			jobs = append(jobs, j)
+		if run != nil && len(run.Jobs) > 0 {
+			jobs[i] = run.Latest()
+			s.Cluster = cmp.Or(run.Cluster, s.Cluster)
+			s.live = s.live || run.live
 		}
 	}
 
-	return jobs, nil
+	finished := sweep.Count(jobs, coordpb.StatusFinished)
+	s.Summary = fmt.Sprintf("%d of %s finished", finished, format.Count(len(jobs), "run"))
+	if n := sweep.Count(jobs, coordpb.StatusFailed, coordpb.StatusCancelled); n > 0 {
+		s.Summary += fmt.Sprintf(", %d without a result", n)
+	}
+	if left := sweep.TimeLeft(jobs); left > 0 && s.live {
+		s.Summary += ", about " + format.Duration(left.Seconds()) + " left"
+	}
+	if s.live {
+		s.Summary += "; " + jobview.Cluster(s.Cluster)
+	} else if finished < len(jobs) && !isRunning(r.Dir) {
+		s.Summary += "; rerun dpt sweep to resume"
+	}
+	return s, nil
 }

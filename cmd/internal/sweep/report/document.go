@@ -7,6 +7,7 @@ import (
 	"html/template"
 	"strconv"
 	"strings"
+	"text/tabwriter"
 )
 
 // document is a report, which is written as Markdown and as a page of HTML.
@@ -23,6 +24,7 @@ type section struct {
 	Table   *table
 	Figures []drawn
 	Long    bool // Long sections appear only in HTML.
+	printed bool // printed tables also appear in the terminal.
 }
 
 // drawn is a rendered figure.
@@ -71,6 +73,20 @@ func (t *table) Best(g group, column int, cell string) bool {
 func leadingNumber(cell string) (float64, error) {
 	number, _, _ := strings.Cut(cell, " ")
 	return strconv.ParseFloat(number, 64)
+}
+
+// text returns the table for a terminal. The name of each group heads its first column.
+func (t *table) text() string {
+	var b strings.Builder
+	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
+	for _, g := range t.Groups {
+		fmt.Fprintln(w, g.Name+"\t"+strings.Join(t.Head[1:], "\t"))
+		for _, r := range g.Rows {
+			fmt.Fprintln(w, "  "+strings.Join(r, "\t"))
+		}
+	}
+	_ = w.Flush() // A strings.Builder does not fail.
+	return b.String()
 }
 
 // markdown is the table in Markdown.

@@ -8,6 +8,7 @@ import (
 	"io"
 	"math"
 	"regexp"
+	"slices"
 	"strconv"
 
 	"gonum.org/v1/plot"
@@ -19,7 +20,8 @@ import (
 	"gonum.org/v1/plot/vg/vgsvg"
 )
 
-// palette is the colorblind-safe Okabe-Ito palette, indexed like methodOrder.
+// palette is the colorblind-safe Okabe-Ito palette, indexed like adapter.Methods. Per-layer prompts
+// get the color after those.
 var palette = []color.RGBA{
 	{0, 0, 0, 255},
 	{230, 159, 0, 255},
@@ -28,6 +30,13 @@ var palette = []color.RGBA{
 	{204, 121, 167, 255},
 	{86, 180, 233, 255},
 	{213, 94, 0, 255},
+	{136, 34, 85, 255},
+	{153, 153, 51, 255},
+}
+
+var glyphs = []draw.GlyphDrawer{
+	draw.CircleGlyph{}, draw.BoxGlyph{}, draw.PyramidGlyph{}, draw.RingGlyph{}, draw.SquareGlyph{},
+	draw.TriangleGlyph{}, draw.CrossGlyph{}, draw.PlusGlyph{},
 }
 
 const (
@@ -60,7 +69,6 @@ func (f figure) draw() (p picture, err error) {
 
 	plots := make([][]*plot.Plot, len(f.panels))
 	var key legend
-	wide := vg.Length(1)
 	for i, line := range f.panels {
 		plots[i] = make([]*plot.Plot, width)
 		for j, p := range line {
@@ -68,13 +76,10 @@ func (f figure) draw() (p picture, err error) {
 			if err != nil {
 				return picture{}, fmt.Errorf("figure %s, %s: %w", f.name, p.title, err)
 			}
-			if p.axes != nil || len(p.names) > 4 {
-				wide = 2
-			}
 		}
 	}
 
-	w := wide * panelWidth * vg.Length(width)
+	w := panelWidth * max(1.5, vg.Length(width))
 	lines := key.lines(w - 2*margin)
 	head := legendHeight * vg.Length(len(lines))
 	h := panelHeight*vg.Length(len(f.panels)) + head
@@ -130,16 +135,27 @@ type legend []legendEntry
 
 type legendEntry struct {
 	name   string
+	color  int
 	thumbs []plot.Thumbnailer
 }
 
-func (l *legend) add(name string, thumbs ...plot.Thumbnailer) {
-	for _, e := range *l {
-		if e.name == name {
-			return
+func (l *legend) add(s series, thumbs ...plot.Thumbnailer) {
+	if !slices.ContainsFunc(*l, func(e legendEntry) bool { return e.name == s.name }) {
+		*l = append(*l, legendEntry{s.name, s.color, thumbs})
+	}
+}
+
+// variant numbers the series of one color, which differ in their glyphs and dashes instead.
+func (l legend) variant(s series) (n int) {
+	for _, e := range l {
+		if e.name == s.name {
+			break
+		}
+		if e.color == s.color {
+			n++
 		}
 	}
-	*l = append(*l, legendEntry{name, thumbs})
+	return n
 }
 
 // one returns a legend with only this entry.
@@ -158,12 +174,8 @@ func (e legendEntry) width() vg.Length {
 	return l.ThumbnailWidth + l.TextStyle.Width("  "+e.name) + vg.Centimeter/2
 }
 
-// lines wraps the legend to the given width. A legend with one entry is omitted.
+// lines wraps the legend to the given width.
 func (l legend) lines(width vg.Length) (lines []legend) {
-	if len(l) < 2 {
-		return nil
-	}
-
 	var used vg.Length
 	for _, e := range l {
 		if len(lines) == 0 || used+e.width() > width {
@@ -194,30 +206,15 @@ func (p panel) plot(key *legend) (*plot.Plot, error) {
 	chart.X.Label.Text = p.x
 	chart.Y.Label.Text = p.y
 	chart.BackgroundColor = color.White
-	if p.axes != nil {
-		return chart, p.addParallel(chart, key)
-	}
 
 	grid := plotter.NewGrid()
-	grid.Vertical.Color = color.Gray{225}
+	grid.Vertical.Color = nil
 	grid.Horizontal.Color = color.Gray{225}
 	chart.Add(grid)
 
-	if p.names != nil {
-		if err := p.addBars(chart, key); err != nil {
+	for _, s := range p.series {
+		if err := s.addLine(chart, key); err != nil {
 			return nil, err
-		}
-	} else {
-		if p.log {
-			chart.X.Scale = plot.LogScale{}
-		}
-		if p.ticks != nil {
-			chart.X.Tick.Marker = marks(p.ticks)
-		}
-		for _, s := range p.series {
-			if err := s.addLine(chart, key); err != nil {
-				return nil, err
-			}
 		}
 	}
 
@@ -225,64 +222,36 @@ func (p panel) plot(key *legend) (*plot.Plot, error) {
 	return chart, nil
 }
 
-func marks(ticks []tick) (list plot.ConstantTicks) {
-	for _, v := range ticks {
-		list = append(list, plot.Tick{Value: v.value, Label: v.label})
-	}
-	return list
-}
-
-// scoreTicks returns axis ticks from low to 100.
-func scoreTicks(low float64) (list []tick) {
-	step := 20.0
-	if low >= 40 {
-		step = 10
-	}
-	if low >= 80 {
-		step = 5
-	}
-	for v := 100.0; v >= low; v -= step {
-		list = append([]tick{{v, fmt.Sprintf("%g%%", v)}}, list...)
-	}
-	return list
-}
-
-// scaleAxes caps score axes at 100 and pads the others.
+// scaleAxes fits the y axis to the data, so that a difference of one point is visible.
 func (p panel) scaleAxes(chart *plot.Plot) {
-	low := math.Inf(1)
-	high := math.Inf(-1)
-	for _, s := range p.series {
-		for _, v := range s.points {
-			low = math.Min(low, v.low)
-			high = math.Max(high, v.high)
-		}
+	room := max(0.08*(chart.Y.Max-chart.Y.Min), 0.5)
+	chart.Y.Min -= room
+	chart.Y.Max += room
+	chart.Y.Tick.Marker = plot.TickerFunc(integerTicks)
+	chart.X.Tick.Marker = plot.TickerFunc(integerTicks)
+	if p.categories == nil {
+		return
 	}
 
-	switch {
-	case p.percent && p.names != nil: // Bars start at 0.
-		chart.Y.Min = 0
-		chart.Y.Max = 100
-		chart.Y.Tick.Marker = marks(scoreTicks(0))
-	case p.percent:
-		low = min(90, max(0, 10*math.Floor((low-1)/10)))
-		chart.Y.Min = low
-		chart.Y.Max = 100
-		chart.Y.Tick.Marker = marks(scoreTicks(low))
-	default:
-		room := math.Max(high-low, 1)
-		chart.Y.Min = low - 0.05*room
-		chart.Y.Max = high + 0.05*room
+	var ticks plot.ConstantTicks
+	for i, name := range p.categories {
+		ticks = append(ticks, plot.Tick{Value: float64(i), Label: name})
 	}
+	chart.X.Tick.Marker = ticks
+	chart.X.Min = -0.5
+	chart.X.Max = float64(len(p.categories)) - 0.5
+}
 
-	if p.names == nil && chart.X.Min == chart.X.Max {
-		if p.log {
-			chart.X.Min = chart.X.Min / 2
-			chart.X.Max = chart.X.Max * 2
-		} else {
-			chart.X.Min--
-			chart.X.Max++
-		}
+// integerTicks returns up to eight ticks, 1, 2 or 5 times a power of ten apart.
+func integerTicks(low, high float64) (ticks []plot.Tick) {
+	step := 1.0
+	for i := 0; (high-low)/step > 7; i++ {
+		step *= []float64{2, 2.5, 2}[i%3]
 	}
+	for v := max(0, math.Ceil(low/step)*step); v <= high; v += step {
+		ticks = append(ticks, plot.Tick{Value: v, Label: strconv.Itoa(int(v))})
+	}
+	return ticks
 }
 
 // addLine plots the series with min-max error bars over seeds.
@@ -304,10 +273,11 @@ func (s series) addLine(chart *plot.Plot, key *legend) error {
 
 	line.Color = palette[s.color%len(palette)]
 	line.Width = vg.Points(1.5)
-	if s.dashed {
-		line.Dashes = []vg.Length{vg.Points(5), vg.Points(3)}
+	variant := key.variant(s)
+	if s.style == level {
+		line.Dashes = []vg.Length{vg.Points(float64(4 + 4*variant)), vg.Points(3)}
 		chart.Add(line)
-		key.add(s.name, line)
+		key.add(s, line)
 		return nil
 	}
 
@@ -316,13 +286,18 @@ func (s series) addLine(chart *plot.Plot, key *legend) error {
 		return err
 	}
 
-	dots.GlyphStyle = draw.GlyphStyle{Color: line.Color, Radius: vg.Points(2.5), Shape: draw.CircleGlyph{}}
+	dots.GlyphStyle = draw.GlyphStyle{Color: line.Color, Radius: vg.Points(3), Shape: glyphs[variant%len(glyphs)]}
 	if len(xy) > 40 {
 		dots.Radius = vg.Points(1)
 	}
 
-	chart.Add(line, dots)
-	key.add(s.name, line, dots)
+	if s.style == connected {
+		chart.Add(line, dots)
+		key.add(s, line, dots)
+	} else {
+		chart.Add(dots)
+		key.add(s, dots)
+	}
 	if !spread {
 		return nil
 	}
@@ -342,112 +317,6 @@ func (s series) addLine(chart *plot.Plot, key *legend) error {
 type errorPoints struct {
 	plotter.XYs
 	plotter.YErrors
-}
-
-// addBars adds the series as groups of bars over the named categories.
-func (p panel) addBars(chart *plot.Plot, key *legend) error {
-	room := 110.0
-	if len(p.names) > 4 {
-		room *= 2
-	}
-	width := vg.Points(min(24, room/float64(len(p.series)*len(p.names))))
-
-	for i, s := range p.series {
-		values := make(plotter.Values, len(p.names))
-		for _, v := range s.points {
-			values[int(v.x)] = v.y
-		}
-
-		b, err := plotter.NewBarChart(values, width)
-		if err != nil {
-			return err
-		}
-
-		b.Color = palette[s.color%len(palette)]
-		b.LineStyle.Width = 0
-		b.Offset = width * vg.Length(float64(i)-float64(len(p.series)-1)/2)
-		chart.Add(b)
-		key.add(s.name, b)
-	}
-
-	chart.NominalX(p.names...)
-	return nil
-}
-
-// addParallel draws a parallel coordinates plot.
-func (p panel) addParallel(chart *plot.Plot, key *legend) error {
-	var names []string
-	labels := plotter.XYLabels{}
-	for i, a := range p.axes {
-		names = append(names, a.name)
-		x := float64(i)
-		line, err := plotter.NewLine(plotter.XYs{{X: x, Y: 0}, {X: x, Y: 1}})
-		if err != nil {
-			return err
-		}
-
-		line.Color = color.Gray{120}
-		chart.Add(line)
-		for _, t := range a.ticks {
-			labels.XYs = append(labels.XYs, plotter.XY{X: x, Y: t.value})
-			labels.Labels = append(labels.Labels, t.label)
-		}
-	}
-
-	for _, s := range p.series {
-		xy := make(plotter.XYs, len(s.points))
-		for i, v := range s.points {
-			xy[i] = plotter.XY{X: v.x, Y: v.y}
-		}
-
-		line, err := plotter.NewLine(xy)
-		if err != nil {
-			return err
-		}
-
-		line.Color = palette[s.color%len(palette)]
-		line.Width = vg.Points(2.5)
-		if s.thin {
-			faint := palette[s.color%len(palette)]
-			line.Color = color.NRGBA{faint.R, faint.G, faint.B, 110}
-			line.Width = vg.Points(0.75)
-		} else {
-			key.add(s.name, line)
-		}
-
-		chart.Add(line)
-	}
-
-	text, err := plotter.NewLabels(labels)
-	if err != nil {
-		return err
-	}
-
-	text.Offset = vg.Point{X: vg.Points(6), Y: vg.Points(-3)}
-	chart.Add(onWhite{text})
-	chart.NominalX(names...)
-	chart.X.Min = -0.1
-	chart.X.Max = float64(len(names)) - 0.6
-	chart.Y.Min = -0.03
-	chart.Y.Max = 1.03
-	chart.HideY()
-
-	return nil
-}
-
-// onWhite draws labels on a white background so that lines do not obscure them.
-type onWhite struct{ *plotter.Labels }
-
-// Plot implements plot.Plotter.
-func (l onWhite) Plot(c draw.Canvas, p *plot.Plot) {
-	x, y := p.Transforms(&c)
-	c.SetColor(color.White)
-	for i, text := range l.Labels.Labels {
-		position := vg.Point{X: x(l.XYs[i].X), Y: y(l.XYs[i].Y)}
-		r := l.TextStyle[i].Rectangle(text).Add(position.Add(l.Offset))
-		c.Fill(r.Path())
-	}
-	l.Labels.Plot(c, p)
 }
 
 // text matches a text element in vgsvg's output.

@@ -1,10 +1,8 @@
 package report
 
 import (
-	"encoding/xml"
-	"errors"
+	"encoding/json"
 	"fmt"
-	"image/png"
 	"io"
 	"os"
 	"path/filepath"
@@ -14,247 +12,107 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/dptune/dpt/cmd/internal/sweep"
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/internal/testutil"
+	"github.com/dptune/dpt/model/adapter"
 )
 
-// writeResults writes a synthetic result for every run of a grid, except for the skipped ones. The
-// scores follow a formula that tests can reproduce.
-func writeResults(t *testing.T, dir string, g sweep.Grid, skip func(sweep.Run) bool) {
-	t.Helper()
-	require.NoError(t, sweep.WriteGrid(dir, g))
-	out, err := sweep.Open(dir)
-	require.NoError(t, err)
-	for _, r := range g.Runs() {
-		if skip != nil && skip(r) {
-			continue
-		}
-
-		score := 50 + float64(r.PromptLength%7) + float64(r.Bottleneck%11) + float64(r.Shots)/4 +
-			2*float64(r.Seed) + float64(len(r.Method))
-		x := sweep.Result{
-			Run:        r,
-			Parameters: 11240,
-			Metrics:    dataset.Metrics{{Name: "accuracy", Value: score}},
-			Score:      score,
-			Steps:      100,
-		}
-
-		if r.Method == "svd" {
-			for step := int64(0); step <= 100; step += 10 {
-				n := int(step) / 5
-				probe := &sweep.Probe{Positive: 100 - n, Negative: n, Rank: 100 - n}
-				x.Evaluations = append(x.Evaluations, sweep.Evaluation{Step: step, Probe: probe})
-			}
-		}
-
-		require.NoError(t, out.Add(x))
+// writeRun writes a finished run of DPT on RTE below dir, after change has modified its spec.
+func writeRun(t *testing.T, dir string, seed uint64, accuracy float64, change func(*job.Spec)) {
+	spec := job.Spec{
+		Task: "rte", Model: "/models/t5-small", ModelDigest: "small", EvalSplit: "val", EvalDigest: "old",
+		EvalExamples: 200, Seed: seed, InitDigest: fmt.Sprint(seed), Parameters: 6120,
+		AdapterConfig: adapter.Config{Method: "dpt", PromptLength: 100, Bottleneck: 10},
 	}
-
-	require.NoError(t, out.Close())
-}
-
-func preset(t *testing.T, name string) sweep.Grid {
-	t.Helper()
-	g, err := sweep.Preset(name, []string{"models/t5-base"})
+	change(&spec)
+	file, err := json.Marshal(outputs.JobFile{
+		Settings: spec, Finished: true, AdapterStep: 9, StateDigest: fmt.Sprint(accuracy),
+		Majority:          []byte(`{"accuracy":52}`),
+		UntunedEvaluation: &outputs.EvalLine{Examples: 100, Metrics: []byte(`{"accuracy":55}`)},
+	})
 	require.NoError(t, err)
-	return g
-}
 
-// render writes the report of dir and returns its text.
-func render(t *testing.T, dir string) string {
-	t.Helper()
-	_, err := Write(dir)
+	dir, err = os.MkdirTemp(dir, "run")
 	require.NoError(t, err)
-	text, err := os.ReadFile(filepath.Join(dir, "report.md"))
-	require.NoError(t, err)
-	return string(text)
-}
-
-func open(t *testing.T, path string) *os.File {
-	t.Helper()
-	f, err := os.Open(path)
-	require.NoError(t, err)
-	t.Cleanup(func() { f.Close() })
-	return f
-}
-
-func TestWriteEveryPreset(t *testing.T) {
-	figures := map[string]string{
-		"table1":     "figure1-average-t5_base",
-		"fewshot":    "figure4-fewshot-t5_base",
-		"bottleneck": "figure5-bottleneck-t5_base",
-		"length":     "figure6-length-t5_base",
-		"short":      "figure7-short-t5_base",
-		"overparam":  "figure8-overparam-t5_base",
-		"rank":       "figure9-rank-t5_base",
-		"custom":     "figure-custom-t5_base",
+	testutil.WriteFile(t, filepath.Join(dir, "job.json"), file)
+	var lines []byte
+	for _, step := range []int{0, 9} {
+		probe := ""
+		if spec.Method == "svd" {
+			probe = fmt.Sprintf(`,"probe":{"positive":%d,"negative":%d,"rank":%[1]d}`, 100-step, step)
+		}
+		lines = fmt.Appendf(lines, `{"step":%d,"metrics":{"accuracy":%v}%s}`, step, accuracy, probe)
 	}
-	for _, name := range sweep.Presets {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			dir := t.TempDir()
-			if keep := os.Getenv("REPORT_DIR"); keep != "" {
-				dir = filepath.Join(keep, name) // This keeps the figures for inspection.
-			}
-			writeResults(t, dir, preset(t, name), nil)
-			text := render(t, dir)
-			fig := figures[name]
-			assert.Containsf(t, text, fig+".svg", "report without %s.svg", fig)
+	testutil.WriteFile(t, filepath.Join(dir, "eval.jsonl"), lines)
+}
 
-			_, err := png.Decode(open(t, filepath.Join(dir, fig+".png")))
-			assert.NoErrorf(t, err, "%s.png", fig)
+func unchanged(*job.Spec) {}
 
-			for d := xml.NewDecoder(open(t, filepath.Join(dir, fig+".svg"))); ; {
-				if _, err := d.Token(); errors.Is(err, io.EOF) {
-					break
-				} else if err != nil {
-					require.FailNow(t, fmt.Sprintf("%s.svg: %v", fig, err))
-				}
-			}
+func markdownOf(t *testing.T, dir string) string {
+	found := collection{known: map[string]bool{}}
+	require.NoError(t, found.search(dir, searchDepth))
+	return string(newDocument(found, newGrid(found.runs)).markdown())
+}
+
+func TestOnlySeedsAreAveraged(t *testing.T) {
+	for want, change := range map[string]func(*job.Spec){
+		"| DPT | 6K | 2 | 65.00 ± 7.07 |":              unchanged,
+		"| DPT, adam_beta2 = 0.5 | 6K | 1 | 70.00 |":   func(s *job.Spec) { s.Beta2 = 0.5 },
+		"| DPT, train_digest = new | 6K | 1 | 70.00 |": func(s *job.Spec) { s.TrainDigest = "new" },
+		"| Per-layer DPT | 6K | 1 | 70.00 |":           func(s *job.Spec) { s.PromptLayers = "all" },
+		"| DPT, optimizer = muon | muon |":             func(s *job.Spec) { s.Optimizer = "muon" },
+		", val new |":                                  func(s *job.Spec) { s.EvalDigest = "new" },
+		", sample of 200 |":                            func(s *job.Spec) { s.MaxEvalSamples = 200 },
+		"| **t5-small (":                               func(s *job.Spec) { s.ModelDigest = "edited" },
+		"| DPT, run = ":                                func(s *job.Spec) { s.Seed = 1 },
+	} {
+		dir := t.TempDir()
+		writeRun(t, dir, 1, 60, unchanged)
+		writeRun(t, dir, 1, 60, unchanged) // A copy counts once.
+		writeRun(t, dir, 2, 70, change)
+		assert.Contains(t, markdownOf(t, dir), want)
+	}
+}
+
+func TestFewShotSeedsAreAveragedBesideTheBaselines(t *testing.T) {
+	dir := t.TempDir()
+	for seed := range uint64(3) {
+		writeRun(t, dir, seed, 60+float64(seed), func(s *job.Spec) {
+			s.Shots = 8
+			s.TrainDigest = fmt.Sprint(seed)
 		})
 	}
+
+	text := markdownOf(t, dir)
+	assert.Contains(t, text, "| DPT | 6K | 3 | 61.00 ± 1.00 |")
+	assert.Contains(t, text, "| Trivial baseline, majority class |  |  | 52.00 |")
+	assert.Contains(t, text, "| Untuned model |  |  | 55.00 (sample of 100) |")
 }
 
-// A custom grid is plotted as lines over one variable, or as parallel coordinates over several.
-func TestCustomFigures(t *testing.T) {
-	t.Parallel()
-	for _, c := range []struct {
-		name    string
-		vary    func(*sweep.Grid)
-		want    []string
-		caption string
-	}{
-		{"shots", func(g *sweep.Grid) { g.Shots = []int{8, 32, 0} },
-			[]string{"training examples", "8", "32", "all", "100%", "CB Acc."}, "Scores over the training examples"},
-		{"rates", func(g *sweep.Grid) { g.VaryLearningRates([]sweep.Rate{{LR: 0.1}, {LR: 1}}) },
-			[]string{"learning rate", "0.1", "1", "100%"}, "Scores over the learning rate"},
-		{"several", func(g *sweep.Grid) {
-			g.VaryLengths([]int{20, 100})
-			g.VaryBottlenecks([]int{4, 10, 14})
-			g.VaryLearningRates([]sweep.Rate{{LR: 0.1}, {LR: 0.3}})
-		}, []string{"prompt length c", "bottleneck b", "learning rate", "score", "20", "14", "0.3", "100%"},
-			"Each line is a setting"},
-	} {
-		g := preset(t, "custom")
-		g.Tasks = []string{"cb", "rte"}
-		require.NoError(t, g.RestrictMethods([]string{"dpt", "pt"}))
-		c.vary(&g)
-
-		dir := t.TempDir()
-		if keep := os.Getenv("REPORT_DIR"); keep != "" {
-			dir = filepath.Join(keep, "custom-"+c.name)
-		}
-		writeResults(t, dir, g, nil)
-		text := render(t, dir)
-		ranges := strings.Contains(text, "bars show the minimum")
-		assert.Contains(t, text, c.caption, c.name)
-		assert.Equal(t, c.name != "several", ranges, c.name)
-
-		page, err := os.ReadFile(filepath.Join(dir, "report.html"))
-		require.NoError(t, err)
-		for _, text := range append(c.want, "Prompt Tuning", "DPT") {
-			if n := strings.Count(string(page), ">"+text+"</text>"); n == 0 {
-				assert.Fail(t, fmt.Sprintf("%s: the plot lacks %q", c.name, text))
-			} else if n > 1 && (strings.HasSuffix(text, "T") || text == "Prompt Tuning") {
-				assert.Fail(t, fmt.Sprintf("%s: found %d legends with %q, want one", c.name, n, text))
-			}
-		}
-	}
-}
-
-func TestTables(t *testing.T) {
-	t.Parallel()
+func TestWriteDrawsWhatTheRunsVary(t *testing.T) {
 	dir := t.TempDir()
-	g := preset(t, "table1")
-	writeResults(t, dir, g, func(r sweep.Run) bool {
-		return r.Method == "pt" && (r.Task == "rte" || r.Task == "cb" && r.Seed == 3)
-	})
+	writeRun(t, dir, 1, 60, unchanged)
+	writeRun(t, dir, 1, 61, func(s *job.Spec) { s.Bottleneck = 4 })
+	writeRun(t, dir, 1, 62, func(s *job.Spec) { s.Method = "svd" })
 
-	text := render(t, dir)
-	for _, want := range []string{
-		fmt.Sprintf("%d of %d runs are finished", len(g.Runs())-4, len(g.Runs())),
-		"| Model | # Trainable | WSC Acc. | WiC Acc. | BoolQ Acc. | CB Acc. | COPA Acc. | MultiRC F1 |" +
-			" ReCoRD F1 | RTE Acc. | Avg. |",
-		"| **models/t5-base** |",
-		// 50 + 100%7 + 10 + 4 (the mean of 2·seed) + 3
-		"| DPT | 11K | 69.00 | 69.00 | 69.00 | 69.00 | 69.00 | 69.00 | 69.00 | 69.00 | 69.00 |",
-		// without RTE no average; CB has the mean of seeds 1 and 2
-		"| Prompt Tuning | 11K | 58.00 | 58.00 | 58.00 | 57.00 (2 of 3 seeds) | 58.00 | 58.00 | 58.00 | – | – |",
-		"| Residual PT, c = 10 |", "| Residual PT, c = 100 |",
-		"## Standard deviation", "| DPT | 2.00 | 2.00 |",
-	} {
-		assert.Contains(t, text, want, "report lacks")
-	}
-
-	table, err := os.ReadFile(filepath.Join(dir, "tables.csv"))
-	require.NoError(t, err)
-	want := "models/t5-base,pt,100,,0,,11240,cb,accuracy,2,57,1.4142135623730951,56,58\n"
-	assert.Contains(t, string(table), want, "tables.csv lacks")
+	var printed strings.Builder
+	require.NoError(t, Write(&printed, dir, dir))
+	assert.Regexp(t, `DPT, bottleneck = 4 +6K +1 +61.00\n +DPT, bottleneck = 10 `, printed.String())
+	assert.Contains(t, string(testutil.ReadFile(t, dir, "figure-scores.svg")), ">61<", "a tick for each point")
+	assert.FileExists(t, filepath.Join(dir, "figure-bottleneck-t5_small.png"))
+	assert.FileExists(t, filepath.Join(dir, "figure-rank-t5_small.svg"))
+	assert.Contains(t, string(testutil.ReadFile(t, dir, "tables.csv")), ",rte,accuracy,1,61,,61,61,52,55,100,")
+	assert.Contains(t, string(testutil.ReadFile(t, dir, "report.html")), `these">62.00</b>`)
 }
 
-// The report lists the training settings.
-func TestSettings(t *testing.T) {
-	t.Parallel()
-	g := preset(t, "custom")
-	g.Tasks = []string{"cb"}
-	g.VaryLearningRates([]sweep.Rate{{LR: 0.1}, {LR: 0.5}})
-	dir := t.TempDir()
-	require.NoError(t, sweep.WriteGrid(dir, g))
-
-	out, err := sweep.Open(dir)
-	require.NoError(t, err)
-	for _, r := range g.Runs() {
-		score := 100*r.LR + float64(r.Seed)
-		x := sweep.Result{
-			Run:        r,
-			Key:        r.Key(),
-			Parameters: 640,
-			Metrics:    dataset.Metrics{{Name: "accuracy", Value: score}},
-			Score:      score,
-			BestStep:   int64(10*r.LR) - 1, // The lower rate does not improve on step 0.
-			Settings: &job.Spec{
-				Epochs:          5,
-				Steps:           int64(10*r.LR) - 1,
-				OptimizerConfig: job.OptimizerConfig{LR: r.LR},
-				TrainExamples:   250,
-				TrainDigest:     "0123456789abcdef",
-				ModelDigest:     "fedcba",
-				BatchSize:       16,
-			},
-		}
-		require.NoError(t, out.Add(x))
-	}
-
-	require.NoError(t, out.Close())
-	text := render(t, dir)
-	for _, want := range []string{
-		"6 of 6 runs are finished. In 3 runs, training did not improve",
-		"| model | models/t5-base, SHA-256 fedcba |",
-		"| training data | cb: 250 examples, SHA-256 0123456789ab |",
-		"| epochs | 5; by steps |",
-		"| learning rate | DPT 0.1; DPT 0.5 |",
-		"| batch size | 16 |",
-	} {
-		assert.Contains(t, text, want, "report lacks")
-	}
-
-}
-
-func TestWriteWithoutResults(t *testing.T) {
-	dir := t.TempDir()
-	_, err := Write(dir)
-	assert.ErrorContains(t, err, "found no sweep.json", "empty directory, want one that names sweep.json")
-
-	writeResults(t, dir, preset(t, "custom"), func(sweep.Run) bool { return true })
-	_, err = Write(dir)
-	assert.ErrorContains(t, err, "no finished run", "no results")
+func TestWriteWithoutRuns(t *testing.T) {
+	assert.ErrorContains(t, Write(io.Discard, t.TempDir(), t.TempDir()), "no finished run")
 }
 
 func TestCountText(t *testing.T) {
 	for _, c := range []struct {
-		n    int64
+		n    int
 		want string
 	}{
 		{640, "640"},

@@ -1,98 +1,143 @@
 package report
 
 import (
+	"bytes"
+	"cmp"
+	"encoding/json"
 	"fmt"
+	"maps"
+	"math"
+	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 
-	"github.com/dptune/dpt/cmd/internal/sweep"
+	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/optim"
 )
 
-// shownSettings are the settings that a report lists, in its order.
-var shownSettings = []struct {
-	name string
-	of   func(sweep.Result, *job.Spec) string
-}{
-	{"model", func(r sweep.Result, s *job.Spec) string {
-		return fmt.Sprintf("%s, SHA-256 %s", modelName(r.Model), s.ModelDigest)
-	}},
-	{"template", func(_ sweep.Result, s *job.Spec) string { return s.Template }},
-	{"training data", func(r sweep.Result, s *job.Spec) string {
-		text := fmt.Sprintf("%s: %d examples", r.Task, s.TrainExamples)
-		if r.Shots > 0 {
-			return fmt.Sprintf("%d sampled examples per task", s.TrainExamples)
-		}
-		return text + ", SHA-256 " + shortDigest(s.TrainDigest)
-	}},
-	{"evaluation data", func(r sweep.Result, s *job.Spec) string {
-		return fmt.Sprintf("%s/%s: %d examples, SHA-256 %s",
-			r.Task, s.EvalSplit, s.EvalExamples, shortDigest(s.EvalDigest))
-	}},
-	{"epochs", func(_ sweep.Result, s *job.Spec) string {
-		if s.Steps != int64(s.Epochs)*s.StepsPerEpoch {
-			return "by steps"
-		}
-		return fmt.Sprint(s.Epochs)
-	}},
-	{"steps", func(_ sweep.Result, s *job.Spec) string {
-		if s.Steps == int64(s.Epochs)*s.StepsPerEpoch {
-			return "by epochs"
-		}
-		return fmt.Sprint(s.Steps)
-	}},
-	{"early stopping", func(_ sweep.Result, s *job.Spec) string {
-		if s.Patience == 0 {
-			return "none"
-		}
-		return fmt.Sprintf("after %d evaluations in a row without an improvement", s.Patience)
-	}},
-	{"evaluation every", func(_ sweep.Result, s *job.Spec) string {
-		if s.EvalEvery == 0 {
-			return "epoch"
-		}
-		return fmt.Sprintf("%d steps", s.EvalEvery)
-	}},
-	{"batch size", func(_ sweep.Result, s *job.Spec) string { return fmt.Sprint(s.BatchSize) }},
-	{"learning rate", func(r sweep.Result, s *job.Spec) string {
-		return fmt.Sprintf("%s %g", methodName(r.Method), s.LR)
-	}},
-	{"warm-up steps", func(_ sweep.Result, s *job.Spec) string { return fmt.Sprint(s.WarmupSteps) }},
-	{"weight decay", func(_ sweep.Result, s *job.Spec) string { return fmt.Sprint(s.WeightDecay) }},
-	{"gradient norm", func(_ sweep.Result, s *job.Spec) string { return fmt.Sprint(s.MaxGradNorm) }},
-	{"source and target tokens", func(_ sweep.Result, s *job.Spec) string {
-		return fmt.Sprintf("%d, %d", s.MaxSourceLength, s.MaxTargetLength)
-	}},
-}
+// settings maps the names in a run's job.json to their values. It has every field of the spec that
+// does not follow from the seed, so a new setting can never be averaged over by mistake.
+type settings map[string]string
 
-// maxValues limits the number of values listed per setting.
-const maxValues = 16
+func settingsOf(r *run) settings {
+	spec := r.Settings
+	chosen := cmp.Or(r.Chosen(), &job.Settings{})
+	s := settings{}
+	s.add("", spec.Canonical())
 
-// settingsTable lists the distinct resolved values of each setting.
-func settingsTable(results []sweep.Result) *table {
-	t := &table{Head: []string{"setting", "values"}, Texts: 2, Groups: []group{{}}}
-	for _, line := range shownSettings {
-		var values []string
-		for _, r := range results {
-			if r.Settings == nil {
-				continue
-			}
-			if v := line.of(r, r.Settings); !slices.Contains(values, v) {
-				values = append(values, v)
-			}
-		}
-
-		text := strings.Join(values, "; ")
-		if len(values) > maxValues {
-			text = fmt.Sprintf("%s; and %d more", strings.Join(values[:maxValues], "; "), len(values)-maxValues)
-		}
-		if len(values) > 0 {
-			t.Groups[0].Rows = append(t.Groups[0].Rows, []string{line.name, text})
-		}
+	// A row's section and column show the first four. The others follow from the seed, or only from
+	// which run of a sweep has evaluated the untuned model.
+	for _, name := range []string{"model", "d_model", "task", "eval_split", "seed", "init_digest", "untuned_template"} {
+		delete(s, name)
+	}
+	if spec.Steps != int64(spec.Epochs)*spec.StepsPerEpoch {
+		delete(s, "epochs") // The steps have overridden them.
 	}
 
-	return t
+	s["optimizer"] = cmp.Or(spec.Optimizer, optim.AdamW)
+	s["rounds_gradients"] = strconv.FormatBool(spec.RoundsGradients)
+	s["group_by_length"] = strconv.FormatBool(spec.GroupByLength)
+	s["warmup"] = fmt.Sprint(chosen.Warmup)
+	s["recipe"] = chosen.Recipe
+	s["init"] = chosen.Init
+	s["init_text"] = chosen.InitText
+	if spec.PromptLength > 0 {
+		s["prompt_layers"] = cmp.Or(spec.PromptLayers, adapter.LayersInput)
+	}
+	if spec.Bottleneck == 0 {
+		delete(s, "bottleneck")
+	}
+	if s["head.class_weights"] != "" {
+		s["head.class_weights"] = "balanced"
+	}
+	if spec.Shots > 0 {
+		s.ignoreSample(chosen)
+	} else {
+		s["shots"] = allShots
+	}
+	return s
 }
 
-// shortDigest is the first 12 digits of a digest.
-func shortDigest(digest string) string { return digest[:min(12, len(digest))] }
+const allShots = "all"
+
+// add adds a JSON value, or each field of an object under a dotted name.
+func (s settings) add(name string, value json.RawMessage) {
+	var fields map[string]json.RawMessage
+	switch {
+	case name == "task_descriptions":
+		s[name] = ids.Sum(value).Short()
+	case strings.HasSuffix(name, "_digest"):
+		s[name] = fmt.Sprintf("%.12s", bytes.Trim(value, `"`))
+	case json.Unmarshal(value, &fields) == nil:
+		for field, inner := range fields {
+			s.add(strings.TrimPrefix(name+"."+field, "."), inner)
+		}
+	default:
+		s[name] = strings.NewReplacer(`"`, "", "[", "", "]", "").Replace(string(value))
+	}
+}
+
+// ignoreSample removes what a few-shot run derives from its examples, because its seed draws them.
+func (s settings) ignoreSample(chosen *job.Settings) {
+	s["data"] = filepath.Base(chosen.Data)
+	for name, derived := range map[string]bool{
+		"train_digest":      true,
+		"micro_batch":       chosen.MicroBatch == 0,
+		"max_source_length": chosen.FitSourceLength,
+		"max_target_length": chosen.FitTargetLength,
+		"eval_every":        chosen.EvalCount > 0,
+		"eval_sample":       chosen.EvalCount > 0,
+	} {
+		if derived {
+			s[name] = "from the sample"
+		}
+	}
+}
+
+// These orders put causes before their consequences, so that a row is named "epochs = 5" and not by
+// the steps that follow from it, which differ between tasks. Other settings come between them.
+var (
+	causes = []string{
+		"recipe", "shots", "init", "init_text", "prompt_layers", "prompt_length", "bottleneck", "lora.r", "optimizer",
+		"lr", "batch_size", "init_from", "template", "warmup",
+	}
+	consequences = []string{
+		"epochs", "steps", "patience", "eval_every", "micro_batch", "task_descriptions", "train_digest", "eval_digest",
+		"eval_sample",
+		"muon_parameters", "steps_per_epoch", "stop_after", "train_examples", "trainable_parameters", "warmup_steps",
+	}
+)
+
+// settingNames returns the names of the cells' settings in that order.
+func settingNames(cells []*cell) []string {
+	all := settings{}
+	for _, c := range cells {
+		maps.Copy(all, c.settings)
+	}
+	others := slices.DeleteFunc(slices.Sorted(maps.Keys(all)), func(name string) bool {
+		return slices.Contains(causes, name) || slices.Contains(consequences, name)
+	})
+	return slices.Concat(causes, others, consequences)
+}
+
+// describe returns the values of the named settings, as in ", lr = 0.3".
+func (s settings) describe(names []string) (text string) {
+	for _, name := range names {
+		text += fmt.Sprintf(", %s = %s", name, cmp.Or(s[name], "none"))
+	}
+	return text
+}
+
+// number returns a setting's position on an axis, or NaN if it is not numeric.
+func (s settings) number(name string) float64 {
+	if name == "shots" && s[name] == allShots {
+		return math.Inf(1)
+	}
+	if v, err := strconv.ParseFloat(s[name], 64); err == nil && !strings.HasSuffix(name, "_digest") {
+		return v
+	}
+	return math.NaN()
+}

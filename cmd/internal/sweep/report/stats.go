@@ -1,30 +1,266 @@
-// Package report renders a sweep's results as tables in the layout of the paper's Tables 1 and 3,
-// and as figures in the layout of its Figures 1 and 3 to 11.
+// Package report compares any run directories in tables like the paper's Tables 1 and 3, and in
+// figures like its Figures 1 and 3 to 11. A report depends only on the files of its runs.
 package report
 
 import (
 	"cmp"
+	"encoding/json"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
+	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/sweep"
+	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model/adapter"
 )
 
-// row identifies a table row or a series: a sweep.Run without its task and seed.
-type row struct {
-	model      string
-	shots      int
-	method     string
-	length     int
-	bottleneck int
-	lr         float64
+// samples holds one score per seed.
+type samples []float64
+
+// column identifies the examples and the metric of a score. Only scores of one column are comparable.
+type column struct {
+	task, metric, split, digest string
+	examples                    int
+	isSample                    bool
 }
 
-// samples holds the scores of one cell, one per seed.
-type samples []float64
+// cell holds the runs that differ in nothing but their seed.
+type cell struct {
+	column   column
+	settings settings
+	runs     []*run
+}
+
+func (c *cell) spec() job.Spec { return c.runs[0].Settings }
+
+// scores returns the scores of c, which may be nil.
+func (c *cell) scores() (s samples) {
+	if c == nil {
+		return nil
+	}
+	for _, r := range c.runs {
+		s = append(s, score(r.Metrics))
+	}
+	return s
+}
+
+// method returns the title of the cell's method, as in "Per-layer DPT".
+func (c *cell) method() string {
+	title := c.spec().Method
+	if m, err := adapter.LookupMethod(title); err == nil {
+		title = m.Title
+	}
+	label := cmp.Or(job.MethodLabel(title, c.spec().PromptLayers), "unknown")
+	return strings.ToUpper(label[:1]) + label[1:]
+}
+
+// row holds one configuration's cell for each column.
+type row struct {
+	*cell // This is the first cell.
+	cells map[column]*cell
+	// varied names the settings that tell the rows of its method apart.
+	varied []string
+}
+
+func (r *row) label() string { return r.method() + r.settings.describe(r.varied) }
+
+// backbone holds the rows of one model.
+type backbone struct {
+	name, digest string
+	rows         []*row
+}
+
+// grid arranges runs by model, configuration and task.
+type grid struct {
+	cells   []*cell
+	columns []column
+	models  []*backbone
+}
+
+func newGrid(runs []*run) *grid {
+	g := &grid{}
+	for _, r := range runs {
+		g.add(r, settingsOf(r))
+	}
+	slices.SortStableFunc(g.columns, func(a, b column) int {
+		return placeIn(dataset.PaperOrder(), a.task) - placeIn(dataset.PaperOrder(), b.task)
+	})
+	slices.SortStableFunc(g.cells, func(a, b *cell) int { return a.spec().Dim - b.spec().Dim })
+
+	varied := map[string][]string{}
+	for _, c := range g.cells {
+		if _, known := varied[c.method()]; !known {
+			varied[c.method()] = g.distinguish(c.method())
+		}
+		g.modelOf(c.spec()).add(&row{cell: c, cells: map[column]*cell{c.column: c}, varied: varied[c.method()]})
+	}
+	for _, model := range g.models {
+		slices.SortStableFunc(model.rows, compareRows)
+	}
+	return g
+}
+
+// add puts a run in its cell.
+func (g *grid) add(r *run, s settings) {
+	spec := r.Settings
+	col := column{
+		task: spec.Task, metric: r.Metrics[0].Name, split: spec.EvalSplit,
+		digest: cmp.Or(spec.EvalDigest, spec.TrainDigest), examples: spec.EvalExamples,
+		isSample: spec.MaxEvalSamples > 0,
+	}
+	if strings.Contains(spec.Task, ",") {
+		col.metric = "mean"
+	}
+	for _, c := range g.cells {
+		if differOnlyInFormat(c.runs[0], r) {
+			col.digest = c.column.digest
+		}
+	}
+	if !slices.Contains(g.columns, col) {
+		g.columns = append(g.columns, col)
+	}
+
+	i := slices.IndexFunc(g.cells, func(c *cell) bool { return c.column == col && maps.Equal(c.settings, s) })
+	if i < 0 {
+		g.cells = append(g.cells, &cell{column: col, settings: s, runs: []*run{r}})
+		return
+	}
+
+	// A copy of a run is no further seed. If the same seed gave another result, then something else
+	// differs, such as the device or the contents of the initial adapter.
+	c := g.cells[i]
+	twin := slices.IndexFunc(c.runs, func(other *run) bool { return other.Settings.Seed == spec.Seed })
+	if twin < 0 {
+		c.runs = append(c.runs, r)
+	} else if c.runs[twin].StateDigest != r.StateDigest {
+		s["run"] = r.dir
+		g.add(r, s)
+	}
+}
+
+// differOnlyInFormat reports whether two runs evaluate the same file with other templates. A digest
+// covers the formatted text, but such runs belong in one column.
+func differOnlyInFormat(a, b *run) bool {
+	x, y := a.Chosen(), b.Chosen()
+	if x == nil || y == nil || x.Task != y.Task || x.Data != y.Data || x.ValData != y.ValData {
+		return false
+	}
+	return x.Template != y.Template
+}
+
+// distinguish returns the first settings that suffice to tell a method's cells apart, within each
+// model and column.
+func (g *grid) distinguish(method string) (varied []string) {
+	cells := slices.DeleteFunc(slices.Clone(g.cells), func(c *cell) bool { return c.method() != method })
+	countDistinct := func(names []string) int {
+		seen := map[string]bool{}
+		for _, c := range cells {
+			seen[fmt.Sprint(c.spec().ModelDigest, c.column, c.settings.describe(names))] = true
+		}
+		return len(seen)
+	}
+
+	for _, name := range settingNames(cells) {
+		if more := append(slices.Clip(varied), name); countDistinct(more) > countDistinct(varied) {
+			varied = more
+		}
+	}
+	return varied
+}
+
+func (g *grid) modelOf(spec job.Spec) *backbone {
+	name := sweep.ModelName(spec.Model)
+	if spec.Model == "" {
+		name = "embedded toy T5"
+	}
+	for _, model := range g.models {
+		if model.digest == spec.ModelDigest {
+			return model
+		}
+		if model.name == name {
+			name += fmt.Sprintf(" (%.8s)", spec.ModelDigest)
+		}
+	}
+	model := &backbone{name: name, digest: spec.ModelDigest}
+	g.models = append(g.models, model)
+	return model
+}
+
+// add merges a row into the one with its label, or appends it.
+func (b *backbone) add(r *row) {
+	for _, other := range b.rows {
+		if other.label() == r.label() {
+			maps.Copy(other.cells, r.cells)
+			return
+		}
+	}
+	b.rows = append(b.rows, r)
+}
+
+// methodIndex returns the position of a row's method in the paper's tables.
+func methodIndex(r *row) int {
+	return slices.IndexFunc(adapter.Methods(), func(m adapter.Method) bool { return m.Name == r.spec().Method })
+}
+
+func compareRows(a, b *row) int {
+	order := cmp.Or(methodIndex(a)-methodIndex(b), cmp.Compare(a.method(), b.method()))
+	for _, name := range a.varied {
+		order = cmp.Or(order,
+			cmp.Compare(a.settings.number(name), b.settings.number(name)),
+			cmp.Compare(a.settings[name], b.settings[name]))
+	}
+	return order
+}
+
+// average returns the mean of a value over all columns. It is NaN if any value is.
+func (g *grid) average(value func(column) float64) float64 {
+	var values samples
+	for _, col := range g.columns {
+		values = append(values, value(col))
+	}
+	return values.mean()
+}
+
+func (r *row) mean(col column) float64 { return r.cells[col].scores().mean() }
+
+// baseline is a score without training.
+type baseline struct {
+	name     string
+	score    float64 // score is NaN if no run has this baseline.
+	examples int
+}
+
+// baselineNames is indexed like the result of baselines.
+var baselineNames = [...]string{"Trivial baseline", "Untuned model"}
+
+// baselines returns the trivial baseline and the untuned model of a column. Among several evaluations
+// of the untuned model, it takes the best of those with the most examples.
+func (b *backbone) baselines(col column) [2]baseline {
+	trivial := baseline{score: math.NaN(), examples: col.examples}
+	untuned := baseline{score: math.NaN()}
+	for _, row := range b.rows {
+		for _, r := range cmp.Or(row.cells[col], &cell{}).runs {
+			var majority dataset.Baseline
+			if json.Unmarshal(r.Majority, &majority) == nil { // It is absent otherwise.
+				trivial.name = majority.Name
+				trivial.score = score(majority.Metrics)
+			}
+
+			var metrics dataset.Metrics
+			if r.UntunedEvaluation == nil || json.Unmarshal(r.UntunedEvaluation.Metrics, &metrics) != nil {
+				continue
+			}
+			found := baseline{score: score(metrics), examples: int(r.UntunedEvaluation.Examples)}
+			if cmp.Or(found.examples-untuned.examples, cmp.Compare(found.score, untuned.score)) > 0 {
+				untuned = found
+			}
+		}
+	}
+	return [2]baseline{trivial, untuned}
+}
 
 // mean is the average; NaN without samples.
 func (s samples) mean() float64 {
@@ -49,74 +285,6 @@ func (s samples) deviation() float64 {
 	return math.Sqrt(sum / float64(len(s)-1))
 }
 
-// grid indexes results by row and task. It is immutable.
-type grid struct {
-	rows       []row    // rows is sorted by model, shots, method and sizes.
-	tasks      []string // tasks is in the paper's order.
-	cells      map[row]map[string]samples
-	parameters map[row]int64 // parameters counts trainable parameters.
-	results    []sweep.Result
-}
-
-// methodOrder lists the names of the methods in the order of the paper's tables.
-var methodOrder = func() (names []string) {
-	for _, m := range adapter.Methods() {
-		names = append(names, m.Name)
-	}
-	return names
-}()
-
-func newGrid(results []sweep.Result) *grid {
-	g := &grid{cells: map[row]map[string]samples{}, parameters: map[row]int64{}, results: results}
-	models := map[string]int{} // Models are ordered by first appearance.
-	for _, r := range results {
-		k := rowOf(r)
-		if _, ok := models[r.Model]; !ok {
-			models[r.Model] = len(models)
-		}
-
-		if g.cells[k] == nil {
-			g.cells[k] = map[string]samples{}
-			g.rows = append(g.rows, k)
-			g.parameters[k] = r.Parameters
-		}
-
-		g.cells[k][r.Task] = append(g.cells[k][r.Task], r.Headline())
-		if !slices.Contains(g.tasks, r.Task) {
-			g.tasks = append(g.tasks, r.Task)
-		}
-	}
-
-	taskOrder := dataset.PaperOrder()
-	slices.SortStableFunc(g.tasks, func(a, b string) int {
-		return cmp.Compare(placeIn(taskOrder, a), placeIn(taskOrder, b))
-	})
-
-	slices.SortStableFunc(g.rows, func(a, b row) int {
-		return cmp.Or(
-			cmp.Compare(models[a.model], models[b.model]),
-			cmp.Compare(a.shots, b.shots),
-			cmp.Compare(placeIn(methodOrder, a.method), placeIn(methodOrder, b.method)),
-			cmp.Compare(a.length, b.length),
-			cmp.Compare(a.bottleneck, b.bottleneck),
-			cmp.Compare(a.lr, b.lr),
-		)
-	})
-
-	return g
-}
-
-func rowOf(r sweep.Result) row {
-	return row{
-		model:      r.Model,
-		shots:      r.Shots,
-		method:     r.Method,
-		length:     r.PromptLength,
-		bottleneck: r.Bottleneck,
-		lr:         r.LR,
-	}
-}
-
 // placeIn returns the index of name in order. Unknown names sort last.
 func placeIn(order []string, name string) int {
 	if i := slices.Index(order, name); i >= 0 {
@@ -125,78 +293,8 @@ func placeIn(order []string, name string) int {
 	return len(order)
 }
 
-// average is the row's mean over all tasks of the grid; NaN if it lacks one of them.
-func (g *grid) average(k row) float64 {
-	var sum float64
-	for _, t := range g.tasks {
-		sum += g.cells[k][t].mean()
-	}
-	return sum / float64(len(g.tasks))
-}
-
-// distinct lists the values of one property of the rows, sorted.
-func distinct[T cmp.Ordered](rows []row, property func(row) T) []T {
-	var list []T
-	for _, r := range rows {
-		list = append(list, property(r))
-	}
-	slices.Sort(list)
-	return slices.Compact(list)
-}
-
-// models lists the models in the order of the rows.
-func (g *grid) models() []string {
-	var list []string
-	for _, r := range g.rows {
-		list = append(list, r.model)
-	}
-	return slices.Compact(list)
-}
-
-// methodName is the title of a method in tables and figures, or its name if this build does not
-// know it.
-func methodName(name string) string {
-	m, err := adapter.LookupMethod(name)
-	if err != nil {
-		return name
-	}
-	return m.Title
-}
-
-// label returns a row's method and the hyperparameters that distinguish it.
-func (g *grid) label(k row) string {
-	same := slices.DeleteFunc(slices.Clone(g.rows), func(r row) bool { return r.method != k.method })
-	name := methodName(k.method)
-	if len(distinct(same, func(r row) int { return r.length })) > 1 {
-		name += fmt.Sprintf(", c = %d", k.length)
-	}
-	if len(distinct(same, func(r row) int { return r.bottleneck })) > 1 {
-		name += fmt.Sprintf(", b = %d", k.bottleneck)
-	}
-	if len(distinct(same, func(r row) float64 { return r.lr })) > 1 {
-		name += fmt.Sprintf(", lr = %g", k.lr)
-	}
-
-	if len(distinct(g.rows, func(r row) int { return r.shots })) > 1 {
-		if k.shots == 0 {
-			return name + ", all examples"
-		}
-		name += fmt.Sprintf(", %d shots", k.shots)
-	}
-
-	return name
-}
-
-// modelName returns a model's display name.
-func modelName(model string) string {
-	if model == "" {
-		return "embedded toy T5"
-	}
-	return sweep.ModelName(model)
-}
-
 // countText is a number of parameters as the paper writes it: 11K, 60M.
-func countText(n int64) string {
+func countText(n int) string {
 	switch {
 	case n >= 1e6:
 		return fmt.Sprintf("%.4gM", math.Round(float64(n)/1e5)/10)

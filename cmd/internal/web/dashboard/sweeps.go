@@ -123,11 +123,11 @@ func (s *sweeps) get(list *coordpb.JobList) template.HTML {
 	if s.dir == "" {
 		tables = tablesOf(list.Jobs)
 	} else {
-		o, err := s.overview(list.Jobs)
+		runs, err := s.runs(list.Jobs)
 		if err != nil {
 			return template.HTML(template.HTMLEscapeString(err.Error()))
 		}
-		tables = tablesOf(o.Runs)
+		tables = tablesOf(runs)
 		figures = s.figures()
 	}
 
@@ -147,17 +147,13 @@ func (s *sweeps) get(list *coordpb.JobList) template.HTML {
 	return rendered.html
 }
 
-// overview returns the progress of the sweep in dir.
-func (s *sweeps) overview(jobs []*coordpb.Job) (*sweep.Overview, error) {
-	grid, err := sweep.ReadGrid(s.dir)
+// runs returns the runs of the sweep in dir.
+func (s *sweeps) runs(jobs []*coordpb.Job) ([]*coordpb.Job, error) {
+	plan, err := sweep.ReadPlan(s.dir)
 	if err != nil {
 		return nil, err
 	}
-	results, err := sweep.Read(s.dir)
-	if err != nil {
-		return nil, err
-	}
-	return sweep.NewOverview(grid, results, jobs, sweep.JobPrefix(s.dir)), nil
+	return plan.Jobs(s.dir, jobs)
 }
 
 // figureName matches the files that may be served as figures.
@@ -231,7 +227,17 @@ func tablesOf(jobs []*coordpb.Job) (tables []*sweepTable) {
 		runs = append(runs, r)
 	}
 
+	// Runs that differ in a setting that their names do not show get numbered rows.
+	hashes := map[[3]string][]string{}
 	for _, r := range runs {
+		cell := [3]string{r.Table, r.Task, r.Method}
+		if !slices.Contains(hashes[cell], r.Hash) {
+			hashes[cell] = append(hashes[cell], r.Hash)
+		}
+		if i := slices.Index(hashes[cell], r.Hash); i > 0 {
+			r.Method += fmt.Sprintf(" (variant %d)", i+1)
+		}
+
 		t := findOrAppend(&tables, func(t *sweepTable) bool { return t.Name == r.Table })
 		t.Name = r.Table
 		row := findOrAppend(&t.Rows, func(row *sweepRow) bool { return row.Name == r.Method })

@@ -12,7 +12,6 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/sweep"
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/coordinator/job"
 )
 
 // run returns a sweep job, which is finished if accuracy is positive. Tables must show the
@@ -38,29 +37,30 @@ func text(html string) string {
 }
 
 func TestSweepsOfAQueue(t *testing.T) {
-	failed := run("s.t5-cb-dpt-c20-b10-seed2", 0)
+	failed := run("s.t5-cb-dpt-c20-b10-lr1-0123abcd-seed2", 0)
 	failed.Status = "failed"
 	var s sweeps
 
 	list := &coordpb.JobList{Jobs: []*coordpb.Job{
-		run("s.t5-cb-dpt-c20-b10-seed1", 80),
+		run("s.t5-cb-dpt-c20-b10-lr1-0123abcd-seed1", 80),
 		failed,
 		run("lr-0.3", 99), // This job is not part of a sweep.
-		run("s.t5-cb-dpt-c20-b10-seed2.2", 90),
-		run("s.t5-wic-pt-c20-seed1", 0),
-		run("s.t6-cb-pt-c20-seed1", 70),
-		run("later.t5-cb-pt-c20-seed1", 60),
+		run("s.t5-cb-dpt-c20-b10-lr1-0123abcd-seed2.2", 90),
+		run("s.t5-wic-pt-c20-lr1-0123abcd-seed1", 0),
+		run("s.t6-cb-pt-c20-lr1-0123abcd-seed1", 70),
+		run("later.t5-cb-pt-c20-lr1-0123abcd-seed1", 60),
 	}}
 
 	html := string(s.get(list))
-	const want = "Sweep later.t5 1 of 1 run finished Method cb pt c20 60.00 % 1 " +
-		"Sweep s.t5 2 of 3 runs finished Method cb wic dpt c20 b10 85.00 % 1 2 pt c20 3 " +
-		"Sweep s.t6 1 of 1 run finished Method cb pt c20 70.00 % 4 Cells show"
+	const want = "Sweep later.t5 1 of 1 run finished Method cb pt c20 lr1 60.00 % 1 " +
+		"Sweep s.t5 2 of 3 runs finished Method cb wic dpt c20 b10 lr1 85.00 % 1 2 pt c20 lr1 3 " +
+		"Sweep s.t6 1 of 1 run finished Method cb pt c20 lr1 70.00 % 4 Cells show"
 	got := text(html)
 	assert.Truef(t, strings.HasPrefix(got, want), "the page shows %q, want %q", got, want)
 
 	for _, want := range []string{
-		`title="run 2, seed 2: finished, accuracy 90.0, f1 0.0" href="/?job=id-s.t5-cb-dpt-c20-b10-seed2.2"`,
+		`title="run 2, seed 2: finished, accuracy 90.0, f1 0.0" ` +
+			`href="/?job=id-s.t5-cb-dpt-c20-b10-lr1-0123abcd-seed2.2"`,
 		`title="run 3, seed 1: queued"`,
 	} {
 		assert.Contains(t, html, want)
@@ -78,22 +78,19 @@ func TestSweepsOfAQueue(t *testing.T) {
 // A local sweep also shows unsubmitted runs and figures.
 func TestSweepOfADirectory(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "mine")
-	grid, err := sweep.Preset("custom", []string{""})
-	require.NoError(t, err)
-	grid.Settings = job.PaperSettings()
-	grid.Tasks = []string{"cb", "rte"}
-	require.NoError(t, sweep.WriteGrid(dir, grid))
-
-	results, err := sweep.Open(dir)
-	require.NoError(t, err)
-	results.Close()
+	var plan sweep.Plan
+	for i := range 6 {
+		plan.Runs = append(plan.Runs, sweep.PlannedRun{Name: fmt.Sprintf("t5-cb-dpt-lr1-%08d-seed%d", i/3, i%3)})
+	}
+	require.NoError(t, os.Mkdir(dir, 0o755))
+	require.NoError(t, plan.Write(dir))
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "scores.svg"), []byte("<svg/>"), 0o644))
 	var d Dashboard
 	d.WatchSweep(dir)
-	html := string(d.sweeps.get(&coordpb.JobList{Jobs: []*coordpb.Job{run("mine."+grid.Runs()[0].Key(), 70)}}))
+	html := string(d.sweeps.get(&coordpb.JobList{Jobs: []*coordpb.Job{run("mine."+plan.Runs[0].Name, 70)}}))
 	got := text(html)
 	assert.Contains(t, got, "1 of 6 runs finished")
-	assert.Contains(t, got, "70.00 % 1 2 3")
+	assert.Contains(t, got, "70.00 % 1 2 3 dpt lr1 (variant 2) 4 5 6")
 	assert.Contains(t, html, `src="/figures/scores.svg?`, "missing figure in")
 
 	addr := serveDashboard(t, &d)

@@ -318,7 +318,7 @@ func (v *view) About() string {
 		list = append(list, task)
 	}
 	if method := v.setting("method"); method != "" {
-		list = append(list, method)
+		list = append(list, job.MethodLabel(method, v.setting("prompt_layers")))
 	}
 
 	if v.Job != nil && len(list) > 0 {

@@ -128,7 +128,7 @@ func TestSweepFromHub(t *testing.T) {
 		"--max-target-length", "2", "--recipe", "paper", "--out", out)
 	p.mustEnd(0)
 	results := sweepResults(t, out)
-	want := regexp.MustCompile(`^n_[0-9a-f]{7}-cb-dpt-c3-b2-seed1$`)
+	want := regexp.MustCompile(`^n-cb-dpt-c3-b2-lr0.3-[0-9a-f]{8}-seed1$`)
 	require.Len(t, results, 1)
 	assert.Regexp(t, want, results[0].Key)
 	assert.NotContains(t, p.stderr.String(), "no coordinator available", "the sweep printed")

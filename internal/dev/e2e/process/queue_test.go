@@ -68,10 +68,10 @@ func TestSweepSurvivesKills(t *testing.T) {
 	p := start(t, "dpt", args(out)...)
 	require.NoError(t, <-p.done, p.stderr.String())
 	require.NoErrorf(t, <-calm.done, "reference: %s", calm.stderr.String())
-	assert.Equalf(t, filepath.Join(out, "report.html"), strings.TrimSpace(p.stdout.String()),
-		"printed %q", p.stdout.String())
+	assert.Contains(t, p.stdout.String(), "Untuned model")
+	assert.Contains(t, p.stdout.String(), filepath.Join(out, "report.html"))
 
-	want := sweepResults(t, filepath.Dir(strings.TrimSpace(calm.stdout.String())))
+	want := sweepResults(t, filepath.Join(dir, "calm"))
 	got := sweepResults(t, out)
 	require.Len(t, got, 8)
 	require.Len(t, want, 8)
@@ -92,9 +92,11 @@ func TestSweepSurvivesKills(t *testing.T) {
 	require.NoErrorf(t, <-again.done, "the finished sweep again: %s", again.stderr.String())
 	assert.Equalf(t, 8, countLines(results), "the finished sweep again: %s", again.stderr.String())
 
-	other := start(t, "dpt", append(args(out), "--seeds", "3")...)
-	assert.Error(t, <-other.done, "another sweep in the same directory")
-	assert.Contains(t, other.stderr.String(), "holds a different sweep", "another sweep in the same directory")
+	// An added seed trains only its own runs.
+	grown := start(t, "dpt", append(args(out), "--seeds", "3")...)
+	require.NoError(t, <-grown.done, grown.stderr.String())
+	assert.Equal(t, 4, strings.Count(grown.stderr.String(), "run finished"))
+	assert.Contains(t, grown.stdout.String(), "12 of 12 runs are finished")
 }
 
 // recorded reports whether a directory has all outputs of a finished job.
@@ -207,8 +209,8 @@ func TestQueue(t *testing.T) {
 // sweepResult is a line of a sweep's results.jsonl.
 type sweepResult struct {
 	Key         string            `json:"key"`
-	Score       float64           `json:"score"`
-	Steps       int64             `json:"steps"`
+	Score       float64           `json:"best_score"`
+	Steps       int64             `json:"step"`
 	StateDigest string            `json:"state_digest"`
 	Evaluations []json.RawMessage `json:"evaluations"`
 }

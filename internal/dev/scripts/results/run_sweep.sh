@@ -9,14 +9,16 @@ set -euo pipefail
 dpt=${DPT:-bin/dpt} out=${RUNS:-runs}/$1 results=$(dirname "${BASH_SOURCE[0]}")/../../../../docs/results/few-shot/$1
 shift
 "$dpt" sweep --recipe standard --data "$SUPERGLUE" --threads 1 --out "$out" "$@"
-"$dpt" report "$out"
 mkdir -p "$results"
 echo "$*" >"$results/flags.txt"
 cp "$out/tables.csv" "$results"
-# The model's path is local, so only its name is kept.
+# Paths are local, and the evaluations quote the data, so neither is kept.
 python3 - "$out/results.jsonl" >"$results/results.jsonl" <<'END'
 import json, sys
 for r in map(json.loads, open(sys.argv[1])):
-    r["lr"] = r["settings"]["lr"]
-    print(json.dumps({k: v for k, v in r.items() if k not in ("model", "settings", "job_id")}))
+    names = "task", "method", "prompt_length", "bottleneck", "shots", "seed", "lr", "trainable_parameters"
+    kept = {name: r["settings"][name] for name in names if r["settings"][name]}
+    kept |= {name: r[name] for name in ("key", "metrics", "seconds", "state_digest")}
+    kept["evaluations"] = [{name: e[name] for name in ("step", "score", "loss")} for e in r["evaluations"]]
+    print(json.dumps(kept))
 END

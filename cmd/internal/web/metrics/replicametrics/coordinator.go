@@ -170,7 +170,7 @@ func (c *Coordinator) collectJob(send func(string, float64, ...string), s coordi
 	c.mu.Unlock()
 
 	if spec != nil {
-		send("dpt_job_info", 1, s.Job, spec.Task, spec.Method, tiny.NameOf(spec.Model))
+		send("dpt_job_info", 1, s.Job, spec.Task, spec.MethodLabel(), tiny.NameOf(spec.Model))
 	}
 
 	send("dpt_job_step", float64(s.Step))

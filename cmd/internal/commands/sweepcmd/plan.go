@@ -1,0 +1,152 @@
+package sweepcmd
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"log/slog"
+
+	"github.com/dptune/dpt/cmd/internal/flags/jobflags"
+	"github.com/dptune/dpt/cmd/internal/sweep"
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/internal/fault"
+	"github.com/dptune/dpt/model/hub"
+)
+
+// plan checks the runs against their files and directories, so that a mistake shows before any of
+// them trains. It writes the plan, and returns the status of each run.
+func (f *sweeper) plan(ctx context.Context, runs []*run) (_ []*coordpb.Job, err error) {
+	for _, r := range runs {
+		r.file, err = outputs.ReadJobFile(r.dir)
+		if err := cmp.Or(err, r.settings.MakeAbsolute()); err != nil {
+			return nil, err
+		}
+	}
+	shareUntuned(runs)
+
+	var plan sweep.Plan
+	specs := map[string]job.Spec{}
+	for _, r := range runs {
+		spec, loaded := specs[r.group()]
+		switch {
+		case r.file != nil && r.file.HasSteps(r.dir):
+			spec = r.file.Settings
+			err = f.checkReusable(ctx, r)
+		case !loaded && !f.isRemote():
+			spec, err = f.loadSpec(ctx, r.settings, job.Load)
+		}
+		if err := cmp.Or(context.Cause(ctx), err); err != nil {
+			return nil, fmt.Errorf("run %s: %w", r.name, err)
+		}
+
+		r.spec = spec
+		specs[r.group()] = spec
+		steps := cmp.Or(spec.Steps, r.settings.Steps)
+		plan.Runs = append(plan.Runs, sweep.PlannedRun{Name: r.name, Steps: steps, Flags: r.point.String()})
+	}
+
+	if err := checkSameFiles(runs); err != nil {
+		return nil, err
+	}
+	if err := plan.Write(f.out); err != nil {
+		return nil, err
+	}
+	return plan.Jobs(f.out, nil)
+}
+
+// loadSpec downloads a job's files if necessary, and loads it.
+func (f *sweeper) loadSpec(
+	ctx context.Context, s job.Settings, load func(job.Settings, *slog.Logger) (*job.Job, error),
+) (job.Spec, error) {
+	if err := jobflags.FindFiles(ctx, &s, f.jobLogger, f.stderr); err != nil {
+		return job.Spec{}, err
+	}
+	j, err := load(s, f.jobLogger)
+	if err != nil {
+		return job.Spec{}, fault.Permanent(err)
+	}
+	if j.Spec.EvalSplit == "" {
+		return job.Spec{}, fault.Permanent(fmt.Errorf("task %s has no val split in %s; add it, or use "+
+			"--eval-split train to evaluate on the training data", s.Task, s.Data))
+	}
+	return j.Spec, nil
+}
+
+const changedRemedy = "restore the files, or use another --out"
+
+// checkReusable returns an error unless a run's directory holds the job that would train now.
+func (f *sweeper) checkReusable(ctx context.Context, r *run) error {
+	s := r.settings
+	if f.isRemote() && (hub.IsName(s.Model) || hub.IsDataURL(s.Data) || s.CheckFiles(nil) != nil) {
+		// Only the cluster has the files. The name covers the other settings, and checkSameFiles compares
+		// the digests once a new run has finished.
+		had := r.file.Submitted
+		if had != nil && (had.Data != s.Data || had.ValData != s.ValData || had.Init != s.Init) {
+			return fault.Permanent(fmt.Errorf("%s was trained on other paths; %s", r.dir, changedRemedy))
+		}
+		return nil
+	}
+
+	reload := func(s job.Settings, logger *slog.Logger) (*job.Job, error) { return job.Reload(s, nil, logger) }
+	spec, err := f.loadSpec(ctx, s, reload)
+	if err != nil {
+		return err
+	}
+	diff, err := job.DiffSpec(r.file.Settings.Canonical(), spec)
+	if diff != "" {
+		return fault.Permanent(fmt.Errorf("its directory holds another job: %s; move that out of %s, %s",
+			diff, f.out, changedRemedy))
+	}
+	return err
+}
+
+// inputs is equal for runs whose untuned model reads the same examples in the same way.
+func (r *run) inputs() string {
+	s := r.settings
+	key, _ := json.Marshal([]any{ // Valid settings can be encoded.
+		s.Model, s.Tokenizer, s.Data, s.ValData, s.Task, s.TaskConfigs, s.Template, s.EvalSplit, s.Head,
+		s.MaxSourceLength, s.MaxTargetLength, s.MaxEvalSamples,
+	})
+	return string(key)
+}
+
+// shareUntuned lets only one of the runs with equal inputs evaluate the untuned model. A run that has
+// started keeps its choice.
+func shareUntuned(runs []*run) {
+	covered := map[string]bool{}
+	for _, r := range runs {
+		if r.file != nil {
+			r.settings.SkipUntuned = r.file.Settings.UntunedTemplate == ""
+			covered[r.inputs()] = covered[r.inputs()] || !r.settings.SkipUntuned
+		}
+	}
+	for _, r := range runs {
+		if r.file == nil {
+			r.settings.SkipUntuned = covered[r.inputs()]
+			covered[r.inputs()] = true
+		}
+	}
+}
+
+// checkSameFiles returns an error if a model or its data has changed between two finished runs.
+func checkSameFiles(runs []*run) error {
+	first := map[string]*run{}
+	for _, r := range runs {
+		if !r.isFinished() {
+			continue
+		}
+		other := cmp.Or(first[r.group()], r)
+		first[r.group()] = other
+
+		a, b := other.file.Settings, r.file.Settings
+		sameTraining := a.TrainDigest == b.TrainDigest || a.Shots > 0 // The seed draws a few-shot sample.
+		if a.ModelDigest != b.ModelDigest || a.EvalDigest != b.EvalDigest || !sameTraining {
+			return fault.Permanent(fmt.Errorf("the model or the data has changed between the runs %s and %s; "+
+				"use another --out", other.dir, r.dir))
+		}
+	}
+	return nil
+}

@@ -1,0 +1,80 @@
+package sweep
+
+import (
+	"encoding/json"
+	"fmt"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+
+	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/model/hub"
+	"github.com/dptune/dpt/model/tiny"
+)
+
+// RunName returns the name of a run's directory, such as t5_small-rte-dpt-c100-b10-lr0.3-1f0c3a9e-seed1.
+// It depends only on the resolved settings, so a run keeps its name however its grid grows.
+//
+// The hash covers all settings but the seed. It covers paths only if withPaths is set, so that a
+// project can move. The digests of a run show whether its files are the same.
+func RunName(s job.Settings, withPaths bool) string {
+	method := job.MethodLabel(s.Method, s.PromptLayers)
+	parts := []string{FileName(ModelName(s.Model)), FileName(s.Task), FileName(method)}
+	if s.PromptVectors() > 0 {
+		parts = append(parts, fmt.Sprint("c", s.PromptLength))
+	}
+	if s.Bottleneck > 0 {
+		parts = append(parts, fmt.Sprint("b", s.Bottleneck))
+	}
+	if s.Shots > 0 {
+		parts = append(parts, fmt.Sprint("k", s.Shots))
+	}
+	parts = append(parts, "lr"+strconv.FormatFloat(s.LR, 'f', -1, 64))
+
+	seed := s.Seed
+	s.Seed = 0
+	s.InitialAdapter = nil // It has paths, and the other settings hold what the job inherits.
+	for _, path := range []*string{&s.Model, &s.Tokenizer, &s.Data, &s.ValData, &s.Init} {
+		if *path != "" && !withPaths {
+			*path = "set"
+		}
+	}
+	encoded, _ := json.Marshal(s) // Valid settings can be encoded.
+	return fmt.Sprintf("%s-%.8s-seed%d", strings.Join(parts, "-"), ids.Sum(encoded).String(), seed)
+}
+
+// ModelName returns the name of a model without its directory, owner and revision.
+func ModelName(model string) string {
+	name, _, _ := strings.Cut(filepath.Base(hub.NameOf(tiny.NameOf(model))), "@")
+	return name
+}
+
+var unsafeInName = regexp.MustCompile(`[^A-Za-z0-9]`)
+
+// FileName makes a text safe as one part of a file's name.
+func FileName(text string) string { return unsafeInName.ReplaceAllString(text, "_") }
+
+// JobName is the parsed name of a run's job in a queue.
+type JobName struct {
+	Key    string // Key is the name without the attempt number.
+	Table  string // Table is the sweep's prefix and the model.
+	Task   string
+	Method string // Method includes the sizes and the learning rate.
+	Hash   string // Hash distinguishes runs that differ in any other setting.
+	Seed   string
+}
+
+var jobName = regexp.MustCompile(
+	`^((.*?)-(\w+)-(\w+(?:-[cbk]\d+)*-lr[\d.]+)-([0-9a-f]{8})-seed(\d+))(?:\.\d+)?$`)
+
+// ParseJobName parses the name of a job that a sweep has submitted, and reports whether it is one.
+func ParseJobName(name string) (n JobName, ok bool) {
+	m := jobName.FindStringSubmatch(name)
+	if m == nil {
+		return n, false
+	}
+	method := strings.NewReplacer("-", " ", "per_layer_", "per-layer ").Replace(m[4])
+	return JobName{Key: m[1], Table: m[2], Task: m[3], Method: method, Hash: m[5], Seed: m[6]}, true
+}

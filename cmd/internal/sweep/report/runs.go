@@ -1,0 +1,107 @@
+package report
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/dptune/dpt/cmd/internal/sweep"
+	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/dataset"
+)
+
+// run is a finished run. Its JSON is a line of results.jsonl.
+type run struct {
+	Key     string          `json:"key"`     // Key is the name of its directory.
+	Metrics dataset.Metrics `json:"metrics"` // Metrics are those of the saved adapter.
+	*outputs.JobFile
+	Evaluations []outputs.EvalLine `json:"evaluations"`
+
+	dir string
+}
+
+// score returns the task's first metric, as in the paper's Table 1. For a mixture, it is the mean of
+// that over the tasks.
+func score(metrics dataset.Metrics) float64 {
+	var firsts samples
+	seen := map[string]bool{}
+	for _, m := range metrics {
+		task := m.Name[:strings.LastIndexByte(m.Name, '.')+1]
+		if !seen[task] {
+			seen[task] = true
+			firsts = append(firsts, m.Value)
+		}
+	}
+	return firsts.mean()
+}
+
+// collection holds the runs in some directories.
+type collection struct {
+	runs []*run
+	// known holds the directories of all runs, including unfinished and planned ones.
+	known map[string]bool
+}
+
+// searchDepth reaches the runs of a sweep's shards from the sweep's parent.
+const searchDepth = 4
+
+// search adds the run in dir, or else those up to depth levels below it.
+func (c *collection) search(dir string, depth int) error {
+	file, err := outputs.ReadJobFile(dir)
+	if err != nil {
+		return err
+	}
+	if file != nil {
+		return c.add(dir, file)
+	}
+
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return err
+	}
+	for _, entry := range entries {
+		path := filepath.Join(dir, entry.Name())
+		info, err := os.Stat(path) // A run may be a symbolic link.
+		if err != nil || !info.IsDir() || depth == 0 || strings.HasPrefix(entry.Name(), ".") {
+			continue
+		}
+		// A volume has a lost+found that only root can read.
+		if err := c.search(path, depth-1); err != nil && entry.Name() != "lost+found" {
+			return err
+		}
+	}
+
+	plan, err := sweep.ReadPlan(dir)
+	for _, planned := range plan.Runs {
+		c.known[filepath.Join(dir, sweep.RunsDir, planned.Name)] = true
+	}
+	return err
+}
+
+func (c *collection) add(dir string, file *outputs.JobFile) error {
+	c.known[dir] = true
+	if !file.Finished || slices.ContainsFunc(c.runs, func(r *run) bool { return r.dir == dir }) {
+		return nil
+	}
+	evaluations, err := outputs.ReadEvaluations(dir)
+	if err != nil {
+		return err
+	}
+
+	r := &run{Key: filepath.Base(dir), JobFile: file, Evaluations: evaluations, dir: dir}
+	for _, e := range evaluations {
+		if int64(e.Step) != file.AdapterStep {
+			continue
+		}
+		if err := json.Unmarshal(e.Metrics, &r.Metrics); err != nil {
+			return fmt.Errorf("%s: metrics of step %d: %w", dir, e.Step, err)
+		}
+	}
+	if len(r.Metrics) > 0 {
+		c.runs = append(c.runs, r)
+	}
+	return nil
+}
