@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
 
@@ -17,10 +18,10 @@ import (
 )
 
 // The engine must find a batch-invariant plan for every kind of unstable algorithm, and Numerics
-// must distinguish the plans.
+// must distinguish exactly the plans whose results differ.
 func TestPlans(t *testing.T) {
 	const rows = 300
-	seen := map[string]string{}
+	resultsOf := map[string][][]float32{}
 	for _, c := range []struct {
 		name        string
 		unstable    string // number of unstable algorithms, and their mode
@@ -50,8 +51,11 @@ func TestPlans(t *testing.T) {
 					assert.Equalf(t, c.want.smallRows, m.smallRows, "%+v", m.shape)
 				}
 
-				assert.NotContains(t, seen, e.Numerics(), "each case needs its own numerics class")
-				seen[e.Numerics()] = c.name
+				got := p.run(t, e, 0, rows, 0)
+				for class, results := range resultsOf {
+					assert.Equal(t, class == e.Numerics(), slices.EqualFunc(results, got, slices.Equal), class)
+				}
+				resultsOf[e.Numerics()] = got
 			}
 		})
 	}

@@ -316,7 +316,7 @@ func TestOpenErrors(t *testing.T) {
 		{3, emulated.Devices, "2", `^GPU 3: this machine has 2 GPUs; the first is 0$`},
 		{1, emulated.Devices, "1", `^GPU 1: this machine has 1 GPU; the first is 0$`},
 		{-1, emulated.Devices, "1", `^GPU -1: this machine has 1 GPU`},
-		{0, emulated.Capability, "70", `^GPU 0 \(.*\) has compute capability 7.0, want 7.5 or later`},
+		{0, emulated.Capability, "70", `^no supported GPU: GPU 0 \(.*\) has compute capability 7.0, want 7.5 or later`},
 		{0, emulated.Exclusive, "1", `^GPU 0 \(.*\) is in exclusive mode and another process has it \(CUDA error 46`},
 		{0, emulated.Memory, "0", `^GPU 0 \(.*\): out of GPU memory: other processes hold all of it`},
 	} {
