@@ -2,7 +2,7 @@
 // them, and host_portable.go explains the arithmetic. Most are plain loops that the compiler
 // vectorizes, which is why they select values with masks instead of branches.
 
-// BITS reinterprets x as the type T of the same size.
+// BITS reinterprets x as the type T of the same size. Clang rejects a nested use.
 #define BITS(T, x) (((union { __typeof__(x) from; T to; }){x}).to)
 
 // sqrtv is correctly rounded. A loop over sqrt would not be vectorized, because of errno.
@@ -66,7 +66,8 @@ static dpt_fixed_status add_fixed(uint64_t *restrict words, const float *restric
 
 		uint32_t exponent = magnitude >> 23;
 		uint32_t tiny = -(exponent < FIXED_EXACT), in_range = -(exponent < FIXED_END);
-		uint32_t rounded = BITS(uint32_t, BITS(float, magnitude) + 0x1p-73f) - (FIXED_EXACT << 23);
+		float shifted = BITS(float, magnitude) + 0x1p-73f;
+		uint32_t rounded = BITS(uint32_t, shifted) - (FIXED_EXACT << 23);
 		uint64_t significand = ((rounded & tiny) | (((bits & 0x7fffff) | 1 << 23) & ~tiny)) & in_range;
 		uint64_t shift = (exponent - FIXED_EXACT) & ~tiny;
 
@@ -87,7 +88,10 @@ static dpt_fixed_status add_fixed(uint64_t *restrict words, const float *restric
 }
 
 // small_to_double converts x < 2⁵². AVX2 has no instruction for 64-bit integers.
-INLINE double small_to_double(uint64_t x) { return BITS(double, x | BITS(uint64_t, 0x1p52)) - 0x1p52; }
+INLINE double small_to_double(uint64_t x) {
+	x |= BITS(uint64_t, 0x1p52);
+	return BITS(double, x) - 0x1p52;
+}
 
 static void divide_fixed(float *restrict dst, const uint64_t *restrict words, long n, double divisor) {
 	const uint64_t low42 = (1ull << 42) - 1;
