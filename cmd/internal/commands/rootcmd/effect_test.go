@@ -90,8 +90,8 @@ func situations(t *testing.T) []situation {
 		{line("dpt resume --steps 1", []string{run}), `msg=`,
 			flags{library: coordinator, "TestResumeRunDirectory covers them": "steps epochs"}},
 		{line("dpt resume done", queue), "", flags{"they would change the queue": "steps epochs"}},
-		{line("", sweep, []string{"--out", "sweep"}), `msg=sweep`, flags{library: "nodes"}},
-		{line("", sweep, []string{"--out", "sweep"}, queue), `msg=sweep`,
+		{line("", sweep, []string{"--out", "sweep"}), `msg=sweep.*\n`, flags{library: "nodes"}},
+		{line("", sweep, []string{"--out", "sweep"}, queue), `msg=sweep.*\n`,
 			flags{"it connects later, with the code of dpt submit": "coord insecure"}},
 		{line("dpt report", []string{swept}), "", nil},
 

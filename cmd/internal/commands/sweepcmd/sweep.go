@@ -212,7 +212,8 @@ type trainFunc func(ctx context.Context, r *run, onUpdate func(*coordpb.JobUpdat
 // trainAll trains the unfinished runs in order. It continues after one has failed, as a run with too
 // high a learning rate does.
 func (f *sweeper) trainAll(ctx context.Context, runs []*run, d *display) error {
-	f.logger.Info("sweep", "preset", f.preset, "runs", len(runs), "done", d.finished(), "recipe", recipesOf(runs))
+	f.logger.Info("sweep", "preset", f.preset, "runs", len(runs), "done", d.finished(), "recipe", recipesOf(runs),
+		"local", !f.isRemote())
 	train := trainFunc(f.trainLocally)
 	if f.isRemote() {
 		q, err := f.newQueue(runs)
