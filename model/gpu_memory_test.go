@@ -181,13 +181,14 @@ func TestGPUAllocationFailuresInFineTuning(t *testing.T) {
 	b, undisturbed := openMiniatures(t, parseConfig(t, `{"model_type": "t5", "vocab_size": 16, "d_model": 16,
 		"d_kv": 8, "d_ff": 16, "num_layers": 1, "num_heads": 2, "decoder_start_token_id": 0}`))
 
-	// Each allocation gets a new engine, whose self-test and cuBLASLt trials would take most of the time.
+	// Each failure opens a new engine, whose self-test and cuBLASLt trials would take most of the time.
 	b.opt.architecture = nil
 	t.Setenv("DPT_LIBCUBLASLT", "none")
 	sweepAllocations(t, b, undisturbed, func(n int) func(*Backbone) (any, error) {
 		weights := nn.RandomTensor(uint64(n), "weights", []int{b.Weights()}, 0, 0.1)
-		require.NoError(t, b.full.close())
-		b.full = nil
+		loaded, err := b.train(make([]float32, len(weights)))
+		require.NoError(t, err)
+		loaded.trainer.Model().ReleaseMemory()
 		return func(b *Backbone) (any, error) {
 			result, grad, err := b.WeightsLossGrad(weights, shortPairs()[:1], nil)
 			if err != nil {
