@@ -71,6 +71,7 @@ HEADLINE = [
     "dpt,per-layer,slow-link:wan:16:auto,ddp,ddp-fp16,ddp-powersgd",
     "lora:wan:16:auto,ddp,ddp-fp16",  # PowerSGD needs matrices, and the stand-in for LoRA is one vector.
     "lora,dpt:lan:16:auto,ddp",
+    "lora:lan-dilated:16:auto,ddp",
 ]
 
 # These make the delay of per-layer DPT resemble the real passes of the benchmark "shape". With this

@@ -13,7 +13,8 @@ ROOT = pathlib.Path(__file__).resolve().parents[4]
 RESULTS = ROOT / "docs/results/cluster"
 
 METHODS = {"dpt": "DPT", "per-layer": "Per-layer DPT", "slow-link": "Per-layer DPT, rank 4", "lora": "LoRA",
-           "per-layer-short": "Per-layer DPT, short texts", "per-layer-long": "Per-layer DPT, long texts"}
+           "per-layer-short": "Per-layer DPT, short texts", "per-layer-long": "Per-layer DPT, long texts",
+           "evaluation": "DPT, evaluation"}
 NETWORKS = {"lan": "LAN", "lan-dilated": "LAN, dilated", "wan": "WAN", "wan-dilated": "WAN, dilated",
             "wan-loss": "WAN, 1% loss", "wan-nat": "WAN, all behind NAT"}
 EXTRA_WORKERS = {"slow": "Ten times slower", "narrow": "1 Mbit/s", "far": "300 ms away"}
@@ -124,6 +125,35 @@ def plot_scaling(scaling):
     save(figure, "scaling")
 
 
+def write_jobs():
+    """Compares each whole job with one worker's, whose time is the sum of the delays if it was not run."""
+    jobs = {(job["task"], job["version"], job["workers"]): job for job in read("job")}
+    downloads = {(run["version"], run["workers"]): run["start_s"]
+                 for run in read("start") if run["uplink_mbit"] == 1000}
+
+    rows = []
+    for (task, version, workers), job in sorted(jobs.items()):
+        alone = jobs.get((task, version, 1))
+        if not alone:
+            alone = {"start_s": job["start_s"], "total_s": job["start_s"] + sum(job["serial"].values())}
+
+        uncached = ""
+        if (version, workers) in downloads and (version, 1) in downloads:
+            total_s = job["total_s"] - job["start_s"] + downloads[version, workers]
+            alone_s = alone["total_s"] - alone["start_s"] + downloads[version, 1]
+            uncached = f"{total_s:,.0f} ({alone_s / total_s:.1f}×)"
+        phases = [f"{job[phase]:,.0f}" for phase in ("start_s", "steps_s", "evaluations_s")]
+        rows.append([task.upper(), version, workers, *phases,
+                     f"{job['total_s']:,.0f} ({alone['total_s'] / job['total_s']:.1f}×)", uncached])
+    header = ["Task", "Version", "Workers", "Start", "Steps", "Evaluations", "Whole job", "Without a cached model"]
+    sections.write_table("jobs", header, rows)
+
+
+def write_cpu():
+    sections.write_table("cpu", ["Method", "Version", "CPU time per worker and step, ms"], [
+        [METHODS[run["method"]], run["version"], f"{run['step_ms']:.0f}"] for run in read("cpu")])
+
+
 def write_calibration():
     rows = []
     for fit in read("calibration"):
@@ -195,6 +225,8 @@ plt.rcParams.update({"svg.fonttype": "none", "svg.hashsalt": "dpt", "axes.spines
                      "axes.spines.right": False, "axes.grid": True, "grid.alpha": 0.25, "axes.titlesize": 11})
 
 if __name__ == "__main__":
+    write_jobs()
+    write_cpu()
     results = Scaling()
     write_scaling_tables(results)
     plot_scaling(results)
