@@ -147,7 +147,7 @@ func TestWorkerGetsItsModelFromTheHub(t *testing.T) {
 	worker := startIn(t, env, "dpt-worker", "--coord", workerAddrOf(t, coordinator), "--model", "o/n")
 	worker.mustEnd(0)
 	coordinator.mustEnd(0)
-	assert.Contains(t, worker.stderr.String(), "models--o--n")
+	assert.Contains(t, worker.stderr.String(), "o/n@")
 }
 
 // safetensors encodes tensors in the safetensors format.
