@@ -2,6 +2,8 @@ package job
 
 import (
 	"context"
+	"crypto/sha256"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -14,6 +16,7 @@ import (
 	"github.com/dptune/dpt/internal/redact"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/hub"
 	"github.com/dptune/dpt/model/nn"
 	"github.com/dptune/dpt/model/tiny"
@@ -64,6 +67,7 @@ type SavedAdapter struct {
 	Name       string // Name is the path or the name on the hub by which the user chose it.
 	Path       string // Path is the adapter itself, even if it was named by its run directory.
 	Model      string // Model is the base model's directory or name on the hub, if that is recorded.
+	Digest     string // Digest is the SHA-256 of the tensors, in hexadecimal.
 	FineTuned  bool   // FineTuned is set for a whole model, which is not an adapter.
 	LinearHead bool
 	Task       *SavedTask // Task is nil for an adapter of another tool, which records none.
@@ -194,6 +198,7 @@ func inspectAdapter(roots fsutil.Roots, path string) (*SavedAdapter, error) {
 	saved := &SavedAdapter{
 		Shape:      file.Shape(),
 		Path:       path,
+		Digest:     tensorsDigest(file),
 		Model:      hub.NameOf(file.BaseModel()),
 		FineTuned:  file.FineTuned,
 		LinearHead: file.Head != nil,
@@ -220,4 +225,12 @@ func hasPrefix(task dataset.Task) bool {
 	}
 	before, _, _ := strings.Cut(task.Config().Source, "{"+fields[0]+"}")
 	return before != "" && (len(fields) == 1 || before != fields[0]+": ")
+}
+
+func tensorsDigest(file adapter.File) string {
+	hash := sha256.New()
+	for _, t := range append(file.Tensors("prompt"), file.Factors...) {
+		hash.Write(checkpoint.F32(t.Name, t.Shape, t.Data).Data)
+	}
+	return hex.EncodeToString(hash.Sum(nil))
 }

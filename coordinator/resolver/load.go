@@ -44,7 +44,7 @@ type Loader struct {
 	// WarnUnused reports a choice that has no effect. By default, Logger receives a warning.
 	WarnUnused func(name, reason string)
 	// Continued holds the settings of the trained run that the request continues, or is nil. If both
-	// name the same initial adapter, it is not read, because it may have changed or be gone.
+	// name the same initial adapter, its recorded description applies, because it may be gone.
 	Continued *job.Settings
 }
 
@@ -149,9 +149,15 @@ func (e *ModelError) Error() string { return e.Err.Error() }
 func (e *ModelError) Unwrap() error { return e.Err }
 
 func (l Loader) initialAdapter(ctx context.Context, name string) (*job.SavedAdapter, error) {
-	if run := l.Continued; run != nil && run.InitialAdapter != nil && run.InitialAdapter.Name == name {
+	run := l.Continued
+	if run != nil && run.InitialAdapter != nil && filepath.Clean(run.InitialAdapter.Name) == filepath.Clean(name) {
 		recorded := *run.InitialAdapter
 		recorded.Path = run.Init
+		now, err := job.Inspect(ctx, nil, job.Files{Adapter: run.Init}, l.logger())
+		if err == nil && now.Adapter.Digest != recorded.Digest {
+			l.logger().Warn("the initial adapter has changed since this run started from it; the run continues, "+
+				"so pass --overwrite to start from the new one", "init", name)
+		}
 		return &recorded, nil
 	}
 

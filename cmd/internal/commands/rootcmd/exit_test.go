@@ -79,3 +79,10 @@ func TestDivergenceInGeneratedTextFailsTheJob(t *testing.T) {
 	assert.Contains(t, p.log.String(), "logits of new token")
 	assert.Contains(t, p.log.String(), "lower the learning rate")
 }
+
+func TestTruncatedInitTextIsReported(t *testing.T) {
+	command := []string{"dpt", "train", "--steps", "1", "--init-text", "abc", "--out", t.TempDir()}
+	p := startProgram(t, command, tinyJob(t))
+	require.Zero(t, p.wait(), &p.log)
+	assert.Contains(t, p.log.String(), "--init-text is truncated")
+}

@@ -71,10 +71,3 @@ func TestInitReadsTheAdaptersSettings(t *testing.T) {
 		wantAll(t, log, "trained on another model")
 	}
 }
-
-func TestTruncatedInitTextIsReported(t *testing.T) {
-	command := []string{"dpt", "train", "--steps", "1", "--init-text", "abc", "--out", t.TempDir()}
-	p := startProgram(t, command, tinyJob(t))
-	require.Zero(t, p.wait(), &p.log)
-	assert.Contains(t, p.log.String(), "--init-text is truncated")
-}
