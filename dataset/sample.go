@@ -2,16 +2,22 @@ package dataset
 
 import (
 	"cmp"
+	"math"
 	"slices"
 
 	"github.com/dptune/dpt/dataset/internal/prng"
 )
 
+// SamplePerClass times the number of classes is a size at which a sample always has every class.
+const SamplePerClass = 10
+
 // Sample returns a split with a fixed random subset of n evaluation examples, in file order, and
 // their indices in s.Eval. If n is not positive, it returns all examples.
 //
-// The sample is stratified: it has every class if n allows that, and otherwise follows their
-// frequencies. Without a rare class, a model that never predicts it would have a perfect score.
+// The sample is stratified: it follows the frequencies of the classes, and also has an example of each
+// rare one, without which a model that never predicts it would have a perfect score. It forgoes that
+// if those examples would exceed a tenth of it, because they would then distort every score.
+//
 // Examples that are scored together stay together, which may add some: a MultiRC question keeps its
 // answers, and the rows with one input count as one.
 func (s *Split) Sample(n int) (sample *Split, indices []int) {
@@ -24,7 +30,7 @@ func (s *Split) Sample(n int) (sample *Split, indices []int) {
 	}
 
 	chosen := map[int]bool{}
-	for _, i := range s.stratifiedOrder(inputs) {
+	for _, i := range s.stratifiedOrder(inputs, n) {
 		if n > 0 && len(chosen) >= n {
 			break
 		}
@@ -47,9 +53,9 @@ func (s *Split) Sample(n int) (sample *Split, indices []int) {
 	return sample, indices
 }
 
-// stratifiedOrder shuffles the indices of inputs. One of each class comes first, and the others of a
-// class are spread evenly, so that every prefix of the order is a stratified sample.
-func (s *Split) stratifiedOrder(inputs [][]int) []int {
+// stratifiedOrder shuffles the indices of inputs, and spreads each class evenly, so that the first n
+// are a stratified sample.
+func (s *Split) stratifiedOrder(inputs [][]int, n int) []int {
 	classes := make([][]int, len(inputs))
 	sizes := map[int]float64{}
 	for i, rows := range inputs {
@@ -59,12 +65,25 @@ func (s *Split) stratifiedOrder(inputs [][]int) []int {
 		}
 	}
 
+	rare := 0
+	for _, size := range sizes {
+		if int(size)*n < len(inputs) {
+			rare++
+		}
+	}
+	hasEveryClass := rare*SamplePerClass <= n
+
 	order := prng.New("dpt/dataset/sample/v1", 0).Perm(len(inputs))
 	seen := map[int]float64{}
 	position := slices.Repeat([]float64{1}, len(inputs))
 	for _, i := range order {
 		for _, class := range classes[i] {
-			position[i] = min(position[i], seen[class]/sizes[class])
+			// Each class has its own offset. With a common one, all small classes would be rounded alike.
+			_, offset := math.Modf(float64(float64(class+2) * math.Phi))
+			if hasEveryClass && seen[class] == 0 {
+				offset = 0
+			}
+			position[i] = min(position[i], (seen[class]+offset)/sizes[class])
 			seen[class]++
 		}
 	}

@@ -2,6 +2,7 @@ package dataset
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -18,7 +19,7 @@ func TestSampleIsStratified(t *testing.T) {
 	split, err := loadFile(t, freeTextConfig+`labels = ["a", "b", "c"]`, "val.csv", rows)
 	require.NoError(t, err)
 
-	for n, want := range map[int][3]int{3: {1, 1, 1}, 101: {80, 20, 1}, 0: {800, 199, 1}} {
+	for n, want := range map[int][3]int{11: {8, 2, 1}, 101: {80, 20, 1}, 0: {800, 199, 1}} {
 		sample, _ := split.Sample(n)
 		var got [3]int
 		for _, e := range sample.Eval {
@@ -26,6 +27,22 @@ func TestSampleIsStratified(t *testing.T) {
 		}
 		assert.Equal(t, want, got, "a sample of %d", n)
 	}
+}
+
+func TestManyRareClassesDoNotFillASample(t *testing.T) {
+	rows := "x,y\n" + strings.Repeat("text,common\n", 800)
+	labels := `labels = ["common"`
+	for class := range 50 {
+		rows += strings.Repeat(fmt.Sprintf("text,rare%d\n", class), 4)
+		labels += fmt.Sprintf(`, "rare%d"`, class)
+	}
+	split, err := loadFile(t, freeTextConfig+labels+"]", "val.csv", rows)
+	require.NoError(t, err)
+
+	sample, _ := split.Sample(100)
+	majority, err := sample.Baseline()
+	require.NoError(t, err)
+	assert.InDelta(t, 80, majority.Metrics[0].Value, 2)
 }
 
 func TestSampleKeepsAllReferences(t *testing.T) {

@@ -3,6 +3,7 @@ package job
 import (
 	"cmp"
 
+	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model/nn"
 )
 
@@ -43,7 +44,7 @@ func (d evalDemand) within(budget int) evalPlan {
 	sample := sampleOf(d.examples, d.sample)
 	if !d.fixed {
 		affordable := d.remaining(budget, true) / (min(d.count, wantedEvaluations) + d.extra)
-		sample = sampleOf(d.examples, min(sample, max(d.smallest, affordable)))
+		sample = sampleOf(d.examples, max(d.smallest, min(sample, affordable)))
 	}
 
 	p := d.planWith(sample, budget)
@@ -105,16 +106,12 @@ func (l *loader) planEvaluations() evalPlan {
 	s := l.settings
 	tasks := len(l.Eval.Splits)
 	demand := evalDemand{
-		smallest: minEvalExamples, untuned: l.Untuned != nil, count: int(min(s.EvalCount, l.Spec.Steps)),
+		sample: s.EvalSample, smallest: minEvalExamples, untuned: l.Untuned != nil,
+		count: int(min(s.EvalCount, l.Spec.Steps)),
 	}
-	classes := 0
 	for _, split := range l.Eval.Splits {
 		demand.examples = max(demand.examples, len(split.Eval)-split.MergedRows())
-		classes = max(classes, len(split.Task.LabelNames()))
-	}
-	if s.EvalSample > 0 { // A sample has room for every class.
-		demand.sample = max(s.EvalSample, classes)
-		demand.smallest = max(demand.smallest, classes)
+		demand.smallest = max(demand.smallest, dataset.SamplePerClass*len(split.Task.LabelNames()))
 	}
 
 	// A fitted head has no steps to weigh its only evaluation against.
