@@ -94,6 +94,12 @@ func (jr *jobRun) formGeneration() {
 		return // The previous leader's workers may still reconnect.
 	}
 
+	// The first generation fixes the job's numerics. A later job of a queue starts below Nodes, but one
+	// CPU that loads quickly must not exclude several GPUs that are still loading.
+	if !jr.started && len(available) < jr.cfg.Nodes && len(available) <= jr.workers.Loading() {
+		return
+	}
+
 	in := jr.selectionInput()
 	in.Available = available
 	decision := jr.selector.Form(in)
