@@ -424,6 +424,8 @@ type Job struct {
 	// What loading the job has logged, such as its length and warnings about its data. It is a
 	// JSON list of objects with a level, a message and attrs, and empty before the job starts.
 	Notices []byte `protobuf:"bytes,22,opt,name=notices,proto3" json:"notices,omitempty"`
+	// The job has finished, and its latest extension could not start, as reason explains.
+	ExtensionRefused bool `protobuf:"varint,24,opt,name=extension_refused,json=extensionRefused,proto3" json:"extension_refused,omitempty"`
 	// The remaining fields are set only for a running job.
 	Last *JobStep `protobuf:"bytes,12,opt,name=last,proto3" json:"last,omitempty"` // The last computed step; absent before the first.
 	// The last step that all workers have computed, if it awaits a later commit. A failure repeats
@@ -579,6 +581,13 @@ func (x *Job) GetNotices() []byte {
 		return x.Notices
 	}
 	return nil
+}
+
+func (x *Job) GetExtensionRefused() bool {
+	if x != nil {
+		return x.ExtensionRefused
+	}
+	return false
 }
 
 func (x *Job) GetLast() *JobStep {
@@ -1890,7 +1899,7 @@ const file_jobs_proto_rawDesc = "" +
 	"\x06leader\x18\x03 \x01(\tR\x06leader\x12/\n" +
 	"\acluster\x18\x04 \x01(\v2\x15.dpt.coord.v1.ClusterR\acluster\x12\x12\n" +
 	"\x04time\x18\x05 \x01(\x03R\x04time\x12\x18\n" +
-	"\aversion\x18\x06 \x01(\tR\aversionJ\x04\b\a\x10\b\"\x97\x05\n" +
+	"\aversion\x18\x06 \x01(\tR\aversionJ\x04\b\a\x10\b\"\xc4\x05\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
@@ -1909,7 +1918,8 @@ const file_jobs_proto_rawDesc = "" +
 	"\auntuned\x18\x0f \x01(\fR\auntuned\x12\x1b\n" +
 	"\tfits_head\x18\x11 \x01(\bR\bfitsHead\x12\x10\n" +
 	"\x03toy\x18\x15 \x01(\bR\x03toy\x12\x18\n" +
-	"\anotices\x18\x16 \x01(\fR\anotices\x12)\n" +
+	"\anotices\x18\x16 \x01(\fR\anotices\x12+\n" +
+	"\x11extension_refused\x18\x18 \x01(\bR\x10extensionRefused\x12)\n" +
 	"\x04last\x18\f \x01(\v2\x15.dpt.coord.v1.JobStepR\x04last\x121\n" +
 	"\bcomputed\x18\x10 \x01(\v2\x15.dpt.coord.v1.JobStepR\bcomputed\x12!\n" +
 	"\fseconds_left\x18\r \x01(\x01R\vsecondsLeft\x12,\n" +

@@ -50,6 +50,8 @@ func Status(s *fsm.Summary) *coordpb.Job {
 		Majority:   s.Baselines.Majority,
 		Untuned:    s.Baselines.Untuned,
 		Notices:    s.Notices,
+
+		ExtensionRefused: s.Status == fsm.Finished && s.ResumedAs != "" && s.Reason != "",
 	}
 
 	var spec job.Spec

@@ -163,10 +163,11 @@ func reportEnd(w io.Writer, j *coordpb.Job, outcome *outputs.Outcome, dir string
 	return report.Write(w, log.JSON())
 }
 
-// checkFinished returns a permanent error for a job that has failed or was canceled.
+// checkFinished returns a permanent error for a job that has failed, was canceled, or could not be
+// extended. A script would otherwise take the earlier result for the one that it asked for.
 func checkFinished(j *coordpb.Job) error {
 	switch {
-	case j.Status == coordpb.StatusFinished:
+	case j.Status == coordpb.StatusFinished && !j.ExtensionRefused:
 		return nil
 	case j.Reason != "":
 		return fault.Permanent(fmt.Errorf("job %s is %s: %s", j.Name, j.Status, j.Reason))

@@ -77,7 +77,9 @@ func TestQueuedJobSurvivesARefusedExtension(t *testing.T) {
 
 	plantFile(t, out, "job/adapter/config.json")
 	onQueue("resume job --steps 2")
-	cmdtest.Await(t, "could not be resumed", "status", "--coord", queue.addr)
+	code, _, log := cmdtest.Run(t, nil, "wait", "--coord", queue.addr, "job")
+	assert.Equal(t, cli.ExitPermanent, code)
+	assert.Contains(t, log, "is finished: it could not be resumed")
 	fetched := t.TempDir()
 	onQueue("fetch job", "--out", fetched)
 	assert.FileExists(t, filepath.Join(fetched, "adapter.safetensors"))
