@@ -60,6 +60,13 @@ func (c *Client) fetch(ctx context.Context, name, dir string, onProgress func(Fe
 		return FetchProgress{}, err
 	}
 
+	isJobFile := func(file *coordpb.JobFile) bool { return file.Path == "job.json" }
+	p := FetchProgress{Files: len(files), Interim: !slices.ContainsFunc(files, isJobFile)}
+	if _, err := os.Stat(filepath.Join(dir, "job.json")); err == nil && p.Interim {
+		return p, fault.Permanent(fmt.Errorf("job %s is running, and the scores in %s would not describe its new "+
+			"adapter; wait until it ends, or fetch it to another directory", name, dir))
+	}
+
 	fetched := owned.In(dir, "fetch")
 	missing, err := missingFiles(dir, files)
 	if err != nil {
@@ -69,8 +76,6 @@ func (c *Client) fetch(ctx context.Context, name, dir string, onProgress func(Fe
 		return FetchProgress{}, err
 	}
 
-	isJobFile := func(file *coordpb.JobFile) bool { return file.Path == "job.json" }
-	p := FetchProgress{Files: len(files), Interim: !slices.ContainsFunc(files, isJobFile)}
 	for _, file := range files {
 		p.TotalBytes += file.Size
 	}
