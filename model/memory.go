@@ -43,12 +43,13 @@ func (b *Backbone) withinMemory(kind workload, f func() error) error {
 		return f()
 	}
 
+	b.enlargePasses() // This precedes the release, after which the current limit would count as free.
+
 	// Each workspace keeps its peak, so the two workloads together would take twice the limit.
 	if kind != b.workload {
 		b.net.ReleaseMemory()
 		b.workload = kind
 	}
-	b.enlargePasses()
 
 	err := f()
 	shortage := err
