@@ -59,7 +59,9 @@ func TestCoordinatorAndDirectoryReportTheSame(t *testing.T) {
 		proto.Merge(filled, stored)
 	}
 
-	onlyFromLeader := []protoreflect.Name{"computed", "seconds_left", "seconds_since_step", "outcome"}
+	onlyFromLeader := []protoreflect.Name{
+		"computed", "seconds_left", "seconds_since_step", "outcome", "extension_refused",
+	}
 	assert.ElementsMatch(t, onlyFromLeader, unsetFields(filled))
 	assert.Empty(t, unsetFields(filled.Last))
 
