@@ -24,8 +24,10 @@ type Training struct {
 	Task     Task
 	Template Template
 	// Digest equals Split.Digest. For a KShot subset it also covers k and the seed.
-	Digest  [32]byte
-	Skipped Skipped
+	Digest [32]byte
+	// PoolDigest is the Digest of the examples from which KShot has drawn. It is zero otherwise.
+	PoolDigest [32]byte
+	Skipped    Skipped
 
 	store  *store
 	chosen []int // chosen holds the indices of a KShot subset, or nil for all examples.
@@ -125,6 +127,7 @@ func (t *Training) KShot(k int, seed uint64) (*Training, error) {
 	}
 
 	few := *t
+	few.PoolDigest = t.Digest
 	few.chosen = prng.New("dpt/dataset/kshot/v1", seed).Perm(n)[:k]
 	slices.Sort(few.chosen)
 

@@ -232,6 +232,15 @@ func named(e dataset.Example, task dataset.Task, tasks int) dataset.Example {
 	return e
 }
 
+// poolDigest identifies the splits from which a few-shot job has drawn its examples.
+func (t *training) poolDigest() ids.Digest {
+	var digests []ids.Digest
+	for _, part := range t.parts {
+		digests = append(digests, part.PoolDigest)
+	}
+	return digestOf(digests)
+}
+
 // digestOf combines the digests of one or more splits.
 func digestOf(splits []ids.Digest) ids.Digest {
 	if len(splits) == 1 {

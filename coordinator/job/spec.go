@@ -50,6 +50,8 @@ type Spec struct {
 	Seed            uint64  `json:"seed"`
 	EvalEvery       int64   `json:"eval_every"`
 	EvalFirst       bool    `json:"eval_first"`
+	// PoolDigest is set with Shots. It identifies the whole training split, whatever the seed.
+	PoolDigest string `json:"pool_digest,omitempty"`
 	// RoundsGradients is set if gradients are whitened and rounded to a few bits; see optim.Basis and
 	// fixed.Rounding.
 	RoundsGradients bool `json:"rounds_gradients,omitempty"`
@@ -114,6 +116,9 @@ func (l *loader) resolveSpec() error {
 		Patience:        s.Patience,
 		MetricForBest:   s.MetricForBest,
 	}
+	if s.Shots > 0 {
+		l.Spec.PoolDigest = train.poolDigest().String()
+	}
 
 	return nil
 }
@@ -161,6 +166,7 @@ func DiffSpec(stored []byte, want Spec) (string, error) {
 	}
 
 	have.Model = want.Model
+	have.PoolDigest = want.PoolDigest // TrainDigest covers it, and jobs of version 0.6 lack it.
 	var diffs []string
 	haveStruct := reflect.ValueOf(have)
 	wantStruct := reflect.ValueOf(want)
