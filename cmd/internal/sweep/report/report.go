@@ -19,11 +19,9 @@ import (
 // Write compares the finished runs in and below dirs. It replaces the report in the directory out,
 // and prints its main tables and the path of report.html to w.
 func Write(w io.Writer, out string, dirs ...string) error {
-	found := collection{known: map[string]bool{}}
-	for _, dir := range dirs {
-		if err := found.search(filepath.Clean(dir), searchDepth); err != nil {
-			return err
-		}
+	found, err := collect(dirs...)
+	if err != nil {
+		return err
 	}
 	if len(found.runs) == 0 {
 		return fmt.Errorf("%s: no finished run with an evaluation yet, want at least one", strings.Join(dirs, ", "))
@@ -41,7 +39,7 @@ func Write(w io.Writer, out string, dirs ...string) error {
 			text += s.Table.text() + "\n"
 		}
 	}
-	_, err := fmt.Fprintln(cli.Printable(w), text+filepath.Join(out, "report.html"))
+	_, err = fmt.Fprintln(cli.Printable(w), text+filepath.Join(out, "report.html"))
 	return err
 }
 

@@ -20,17 +20,23 @@ import (
 
 // writeRun writes a finished run of DPT on RTE below dir, after change has modified its spec.
 func writeRun(t *testing.T, dir string, seed uint64, accuracy float64, change func(*job.Spec)) {
+	writeJobFile(t, dir, seed, accuracy, func(f *outputs.JobFile) { change(&f.Settings) })
+}
+
+// writeJobFile is like writeRun, but change can modify all of job.json.
+func writeJobFile(t *testing.T, dir string, seed uint64, accuracy float64, change func(*outputs.JobFile)) {
 	spec := job.Spec{
 		Task: "rte", Model: "/models/t5-small", ModelDigest: "small", EvalSplit: "val", EvalDigest: "old",
 		EvalExamples: 200, Seed: seed, InitDigest: fmt.Sprint(seed), Parameters: 6120,
 		AdapterConfig: adapter.Config{Method: "dpt", PromptLength: 100, Bottleneck: 10},
 	}
-	change(&spec)
-	file, err := json.Marshal(outputs.JobFile{
+	f := outputs.JobFile{
 		Settings: spec, Finished: true, AdapterStep: 9, StateDigest: fmt.Sprint(accuracy),
 		Majority:          []byte(`{"accuracy":52}`),
 		UntunedEvaluation: &outputs.EvalLine{Examples: 100, Metrics: []byte(`{"accuracy":55}`)},
-	})
+	}
+	change(&f)
+	file, err := json.Marshal(&f)
 	require.NoError(t, err)
 
 	dir, err = os.MkdirTemp(dir, "run")
@@ -39,7 +45,7 @@ func writeRun(t *testing.T, dir string, seed uint64, accuracy float64, change fu
 	var lines []byte
 	for _, step := range []int{0, 9} {
 		probe := ""
-		if spec.Method == "svd" {
+		if f.Settings.Method == "svd" {
 			probe = fmt.Sprintf(`,"probe":{"positive":%d,"negative":%d,"rank":%[1]d}`, 100-step, step)
 		}
 		lines = fmt.Appendf(lines, `{"step":%d,"metrics":{"accuracy":%v}%s}`, step, accuracy, probe)
@@ -50,8 +56,8 @@ func writeRun(t *testing.T, dir string, seed uint64, accuracy float64, change fu
 func unchanged(*job.Spec) {}
 
 func markdownOf(t *testing.T, dir string) string {
-	found := collection{known: map[string]bool{}}
-	require.NoError(t, found.search(dir, searchDepth))
+	found, err := collect(dir)
+	require.NoError(t, err)
 	return string(newDocument(found, newGrid(found.runs)).markdown())
 }
 
@@ -73,6 +79,38 @@ func TestOnlySeedsAreAveraged(t *testing.T) {
 		writeRun(t, dir, 2, 70, change)
 		assert.Contains(t, markdownOf(t, dir), want)
 	}
+}
+
+func TestSeedsWithOtherInputsAreNotAveraged(t *testing.T) {
+	for name, set := range map[string]func(*outputs.JobFile, string){
+		"numerics": func(f *outputs.JobFile, value string) { f.Numerics = value },
+		"init_adapter_digest": func(f *outputs.JobFile, value string) {
+			f.Request = &job.Settings{InitialAdapter: &job.SavedAdapter{Digest: value}}
+		},
+		"pool_digest": func(f *outputs.JobFile, value string) {
+			f.Settings.Shots = 8
+			f.Settings.PoolDigest = value
+		},
+	} {
+		dir := t.TempDir()
+		for seed, value := range []string{"old", "old", "new"} {
+			writeJobFile(t, dir, uint64(seed), 60, func(f *outputs.JobFile) { set(f, value) })
+		}
+		assert.Contains(t, markdownOf(t, dir), "| DPT, "+name+" = old | 6K | 2 |")
+	}
+}
+
+func TestFailedRunSuppliesTheUntunedBaseline(t *testing.T) {
+	dir := t.TempDir()
+	writeJobFile(t, dir, 1, 60, func(f *outputs.JobFile) { f.UntunedEvaluation = nil })
+	writeJobFile(t, dir, 2, 0, func(f *outputs.JobFile) {
+		f.Finished = false
+		f.Settings.EvalDigest = "new"
+	})
+	assert.NotContains(t, markdownOf(t, dir), "55.00", "the baseline of other data")
+
+	writeJobFile(t, dir, 3, 0, func(f *outputs.JobFile) { f.Finished = false })
+	assert.Contains(t, markdownOf(t, dir), "| Untuned model |  |  | 55.00")
 }
 
 func TestFewShotSeedsAreAveragedBesideTheBaselines(t *testing.T) {

@@ -1,6 +1,7 @@
 package report
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -20,7 +21,8 @@ type run struct {
 	*outputs.JobFile
 	Evaluations []outputs.EvalLine `json:"evaluations"`
 
-	dir string
+	dir     string
+	untuned *outputs.EvalLine // untuned may be nil, or come from an unfinished run.
 }
 
 // score returns the task's first metric, as in the paper's Table 1. For a mixture, it is the mean of
@@ -40,9 +42,31 @@ func score(metrics dataset.Metrics) float64 {
 
 // collection holds the runs in some directories.
 type collection struct {
-	runs []*run
+	runs       []*run
+	unfinished []*outputs.JobFile
 	// known holds the directories of all runs, including unfinished and planned ones.
 	known map[string]bool
+}
+
+// collect returns the runs in and below dirs.
+func collect(dirs ...string) (collection, error) {
+	c := collection{known: map[string]bool{}}
+	for _, dir := range dirs {
+		if err := c.search(filepath.Clean(dir), searchDepth); err != nil {
+			return c, err
+		}
+	}
+
+	// Only one run of a sweep evaluates the untuned model. That score holds even if the run then diverges.
+	for _, r := range c.runs {
+		for _, other := range c.unfinished {
+			sameModel := other.Settings.ModelDigest == r.Settings.ModelDigest
+			if sameModel && examplesOf(other.Settings) == examplesOf(r.Settings) {
+				r.untuned = cmp.Or(r.untuned, other.UntunedEvaluation)
+			}
+		}
+	}
+	return c, nil
 }
 
 // searchDepth reaches the runs of a sweep's shards from the sweep's parent.
@@ -83,7 +107,11 @@ func (c *collection) search(dir string, depth int) error {
 
 func (c *collection) add(dir string, file *outputs.JobFile) error {
 	c.known[dir] = true
-	if !file.Finished || slices.ContainsFunc(c.runs, func(r *run) bool { return r.dir == dir }) {
+	if !file.Finished {
+		c.unfinished = append(c.unfinished, file)
+		return nil
+	}
+	if slices.ContainsFunc(c.runs, func(r *run) bool { return r.dir == dir }) {
 		return nil
 	}
 	evaluations, err := outputs.ReadEvaluations(dir)
@@ -91,7 +119,7 @@ func (c *collection) add(dir string, file *outputs.JobFile) error {
 		return err
 	}
 
-	r := &run{Key: filepath.Base(dir), JobFile: file, Evaluations: evaluations, dir: dir}
+	r := &run{Key: filepath.Base(dir), JobFile: file, Evaluations: evaluations, dir: dir, untuned: file.UntunedEvaluation}
 	for _, e := range evaluations {
 		if int64(e.Step) != file.AdapterStep {
 			continue

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"math"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -44,6 +43,13 @@ func settingsOf(r *run) settings {
 	s["recipe"] = chosen.Recipe
 	s["init"] = chosen.Init
 	s["init_text"] = chosen.InitText
+	if initial := chosen.InitialAdapter; initial != nil {
+		s["init_adapter_digest"] = fmt.Sprintf("%.12s", initial.Digest)
+	}
+	s["numerics"] = r.Numerics
+	if r.MixedFrom > 0 {
+		s["numerics"] += " and others"
+	}
 	if spec.PromptLength > 0 {
 		s["prompt_layers"] = cmp.Or(spec.PromptLayers, adapter.LayersInput)
 	}
@@ -82,7 +88,9 @@ func (s settings) add(name string, value json.RawMessage) {
 
 // ignoreSample removes what a few-shot run derives from its examples, because its seed draws them.
 func (s settings) ignoreSample(chosen *job.Settings) {
-	s["data"] = filepath.Base(chosen.Data)
+	if s["pool_digest"] == "" { // Version 0.6 did not record it.
+		s["data"] = chosen.Data
+	}
 	for name, derived := range map[string]bool{
 		"train_digest":      true,
 		"micro_batch":       chosen.MicroBatch == 0,
@@ -106,7 +114,7 @@ var (
 	}
 	consequences = []string{
 		"epochs", "steps", "patience", "eval_every", "micro_batch", "task_descriptions", "train_digest", "eval_digest",
-		"eval_sample",
+		"pool_digest", "eval_sample",
 		"muon_parameters", "steps_per_epoch", "stop_after", "train_examples", "trainable_parameters", "warmup_steps",
 	}
 )

@@ -27,6 +27,14 @@ type column struct {
 	isSample                    bool
 }
 
+// examplesOf returns the column of a job without its metric.
+func examplesOf(spec job.Spec) column {
+	return column{
+		task: spec.Task, split: spec.EvalSplit, digest: cmp.Or(spec.EvalDigest, spec.TrainDigest),
+		examples: spec.EvalExamples, isSample: spec.MaxEvalSamples > 0,
+	}
+}
+
 // cell holds the runs that differ in nothing but their seed.
 type cell struct {
 	column   column
@@ -106,11 +114,8 @@ func newGrid(runs []*run) *grid {
 // add puts a run in its cell.
 func (g *grid) add(r *run, s settings) {
 	spec := r.Settings
-	col := column{
-		task: spec.Task, metric: r.Metrics[0].Name, split: spec.EvalSplit,
-		digest: cmp.Or(spec.EvalDigest, spec.TrainDigest), examples: spec.EvalExamples,
-		isSample: spec.MaxEvalSamples > 0,
-	}
+	col := examplesOf(spec)
+	col.metric = r.Metrics[0].Name
 	if strings.Contains(spec.Task, ",") {
 		col.metric = "mean"
 	}
@@ -130,7 +135,7 @@ func (g *grid) add(r *run, s settings) {
 	}
 
 	// A copy of a run is no further seed. If the same seed gave another result, then something else
-	// differs, such as the device or the contents of the initial adapter.
+	// differs, such as the version of the program.
 	c := g.cells[i]
 	twin := slices.IndexFunc(c.runs, func(other *run) bool { return other.Settings.Seed == spec.Seed })
 	if twin < 0 {
@@ -250,10 +255,10 @@ func (b *backbone) baselines(col column) [2]baseline {
 			}
 
 			var metrics dataset.Metrics
-			if r.UntunedEvaluation == nil || json.Unmarshal(r.UntunedEvaluation.Metrics, &metrics) != nil {
+			if r.untuned == nil || json.Unmarshal(r.untuned.Metrics, &metrics) != nil {
 				continue
 			}
-			found := baseline{score: score(metrics), examples: int(r.UntunedEvaluation.Examples)}
+			found := baseline{score: score(metrics), examples: int(r.untuned.Examples)}
 			if cmp.Or(found.examples-untuned.examples, cmp.Compare(found.score, untuned.score)) > 0 {
 				untuned = found
 			}
