@@ -15,11 +15,11 @@ import (
 )
 
 // RunName returns the name of a run's directory, such as t5_small-rte-dpt-c100-b10-lr0.3-1f0c3a9e-seed1.
-// It depends only on the resolved settings, so a run keeps its name however its grid grows.
+// It does not depend on the other runs, so a run keeps its name however its grid grows.
 //
-// The hash covers all settings but the seed. It covers paths only if withPaths is set, so that a
-// project can move. The digests of a run show whether its files are the same.
-func RunName(s job.Settings, withPaths bool) string {
+// The hash covers all resolved settings but the seed. It covers paths as the point spells them, so
+// that a project with relative paths can move. The digests of a run show whether its files are the same.
+func RunName(s job.Settings, point Point) string {
 	method := job.MethodLabel(s.Method, s.PromptLayers)
 	parts := []string{FileName(ModelName(s.Model)), FileName(s.Task), FileName(method)}
 	if s.PromptVectors() > 0 {
@@ -36,10 +36,14 @@ func RunName(s job.Settings, withPaths bool) string {
 	seed := s.Seed
 	s.Seed = 0
 	s.InitialAdapter = nil // It has paths, and the other settings hold what the job inherits.
-	for _, path := range []*string{&s.Model, &s.Tokenizer, &s.Data, &s.ValData, &s.Init} {
-		if *path != "" && !withPaths {
-			*path = "set"
-		}
+
+	if s.Data != "" && point["data"] == "" { // The data is beside the task file.
+		point = point.With("data", point["task"])
+	}
+	for flag, path := range map[string]*string{
+		"model": &s.Model, "tokenizer": &s.Tokenizer, "data": &s.Data, "val-data": &s.ValData, "init": &s.Init,
+	} {
+		*path = filepath.Clean(point[flag])
 	}
 	encoded, _ := json.Marshal(s) // Valid settings can be encoded.
 	return fmt.Sprintf("%s-%.8s-seed%d", strings.Join(parts, "-"), ids.Sum(encoded).String(), seed)

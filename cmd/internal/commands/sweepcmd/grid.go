@@ -198,20 +198,13 @@ func (f *sweeper) refuseUnused(runs []*run, varied []sweep.Axis) error {
 
 // nameRuns names the runs, and removes those that repeat another's settings.
 func nameRuns(runs []*run) (distinct []*run) {
-	seen, taken := map[string]bool{}, map[string]bool{}
+	seen := map[string]bool{}
 	for _, r := range runs {
-		withPaths := sweep.RunName(r.settings, true)
-		if seen[withPaths] {
-			continue
+		r.name = sweep.RunName(r.settings, r.point)
+		if !seen[r.name] {
+			seen[r.name] = true
+			distinct = append(distinct, r)
 		}
-		seen[withPaths] = true
-
-		r.name = sweep.RunName(r.settings, false)
-		if taken[r.name] { // The sweep varies a path.
-			r.name = withPaths
-		}
-		taken[r.name] = true
-		distinct = append(distinct, r)
 	}
 	return distinct
 }

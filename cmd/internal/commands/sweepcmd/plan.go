@@ -75,14 +75,29 @@ func (f *sweeper) loadSpec(
 	return j.Spec, nil
 }
 
+// onlyClusterHasFiles reports whether loading a job here would fail or need a download.
+func (f *sweeper) onlyClusterHasFiles(s job.Settings) bool {
+	return f.isRemote() && (hub.IsName(s.Model) || hub.IsDataURL(s.Data) || s.CheckFiles(nil) != nil)
+}
+
+// diffSpec describes how a stored spec differs from the job that s would train now, or returns "".
+func (f *sweeper) diffSpec(ctx context.Context, stored []byte, s job.Settings) (string, error) {
+	reload := func(s job.Settings, logger *slog.Logger) (*job.Job, error) { return job.Reload(s, nil, logger) }
+	spec, err := f.loadSpec(ctx, s, reload)
+	if err != nil {
+		return "", err
+	}
+	return job.DiffSpec(stored, spec)
+}
+
 const changedRemedy = "restore the files, or use another --out"
 
 // checkReusable returns an error unless a run's directory holds the job that would train now.
 func (f *sweeper) checkReusable(ctx context.Context, r *run) error {
 	s := r.settings
-	if f.isRemote() && (hub.IsName(s.Model) || hub.IsDataURL(s.Data) || s.CheckFiles(nil) != nil) {
-		// Only the cluster has the files. The name covers the other settings, and checkSameFiles compares
-		// the digests once a new run has finished.
+	if f.onlyClusterHasFiles(s) {
+		// The name covers the other settings, and checkSameFiles compares the digests once a new run has
+		// finished.
 		had := r.file.Submitted
 		if had != nil && (had.Data != s.Data || had.ValData != s.ValData || had.Init != s.Init) {
 			return fault.Permanent(fmt.Errorf("%s was trained on other paths; %s", r.dir, changedRemedy))
@@ -90,12 +105,7 @@ func (f *sweeper) checkReusable(ctx context.Context, r *run) error {
 		return nil
 	}
 
-	reload := func(s job.Settings, logger *slog.Logger) (*job.Job, error) { return job.Reload(s, nil, logger) }
-	spec, err := f.loadSpec(ctx, s, reload)
-	if err != nil {
-		return err
-	}
-	diff, err := job.DiffSpec(r.file.Settings.Canonical(), spec)
+	diff, err := f.diffSpec(ctx, r.file.Settings.Canonical(), s)
 	if diff != "" {
 		return fault.Permanent(fmt.Errorf("its directory holds another job: %s; move that out of %s, %s",
 			diff, f.out, changedRemedy))
@@ -120,7 +130,10 @@ func shareUntuned(runs []*run) {
 	for _, r := range runs {
 		if r.file != nil {
 			r.settings.SkipUntuned = r.file.Settings.UntunedTemplate == ""
-			covered[r.inputs()] = covered[r.inputs()] || !r.settings.SkipUntuned
+			failedEarly := r.file.Failure != "" && r.file.UntunedEvaluation == nil
+			if !r.settings.SkipUntuned && !failedEarly {
+				covered[r.inputs()] = true
+			}
 		}
 	}
 	for _, r := range runs {
@@ -142,7 +155,7 @@ func checkSameFiles(runs []*run) error {
 		first[r.group()] = other
 
 		a, b := other.file.Settings, r.file.Settings
-		sameTraining := a.TrainDigest == b.TrainDigest || a.Shots > 0 // The seed draws a few-shot sample.
+		sameTraining := cmp.Or(a.PoolDigest, a.TrainDigest) == cmp.Or(b.PoolDigest, b.TrainDigest)
 		if a.ModelDigest != b.ModelDigest || a.EvalDigest != b.EvalDigest || !sameTraining {
 			return fault.Permanent(fmt.Errorf("the model or the data has changed between the runs %s and %s; "+
 				"use another --out", other.dir, r.dir))

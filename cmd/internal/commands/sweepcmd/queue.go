@@ -55,23 +55,54 @@ func (q *queue) train(ctx context.Context, r *run, onUpdate func(*coordpb.JobUpd
 		}
 		onUpdate(u)
 	})
-	if err != nil || last.Status != coordpb.StatusFinished {
-		return last, err
-	}
-
-	// A directory with job.json counts as a finished run, so it must not appear before its other files.
-	partial := filepath.Join(filepath.Dir(r.dir), "."+r.name)
-	if _, err := q.client.Fetch(ctx, name, partial, nil); err != nil {
+	switch {
+	case err != nil:
 		return nil, err
-	}
-	if err := os.Rename(partial, r.dir); err != nil {
-		return nil, fmt.Errorf("%w; move the unfinished run %s away, and rerun the command", err, r.dir)
+	case last.Status == coordpb.StatusFinished:
+		return last, q.download(ctx, name, r)
+	case len(last.Untuned) > 0: // The other runs rely on this one for their baseline.
+		if err := q.download(ctx, name, r); err != nil {
+			q.logger.Warn("failed to download the score of the untuned model", "job", name, "reason", err)
+		}
 	}
 	return last, nil
 }
 
-// submit queues a run. It reuses a queued, running or finished job, and otherwise takes the next
-// attempt number.
+// download fetches the files of a job that has ended into its run's directory.
+func (q *queue) download(ctx context.Context, name string, r *run) error {
+	// The file job.json marks a run as finished, so it must not appear before the other files.
+	partial := filepath.Join(filepath.Dir(r.dir), "."+r.name)
+	if r.file != nil && r.file.Submitted != nil { // Fetch replaces the files of an earlier attempt.
+		if err := os.Rename(r.dir, partial); err != nil {
+			return err
+		}
+	}
+
+	if _, err := q.client.Fetch(ctx, name, partial, nil); err != nil {
+		return err
+	}
+	if err := os.Rename(partial, r.dir); err != nil {
+		return fmt.Errorf("%w; move the unfinished run %s away, and rerun the command", err, r.dir)
+	}
+	return nil
+}
+
+// canReuse reports whether a job with a run's name and settings will give that run's result. Its
+// files may have changed since the job read them.
+func (q *queue) canReuse(ctx context.Context, j *coordpb.Job, r *run) (bool, error) {
+	switch {
+	case len(j.Spec) == 0: // It has not read them yet.
+		return true, nil
+	case q.onlyClusterHasFiles(r.settings):
+		q.jobLogger.Warn("reusing existing jobs of the queue without checking their files; if the model or the "+
+			"data has changed since, use an --out with another base name", "prefix", sweep.JobPrefix(q.out))
+		return true, nil
+	}
+	diff, err := q.diffSpec(ctx, j.Spec, r.settings)
+	return diff == "", err
+}
+
+// submit queues a run. It reuses an existing job if it can, and otherwise takes the next attempt number.
 func (q *queue) submit(ctx context.Context, r *run) (err error) {
 	s := r.settings
 	if q.pinned[s.Model] == "" {
@@ -96,8 +127,15 @@ func (q *queue) submit(ctx context.Context, r *run) (err error) {
 			continue
 		}
 
-		// An earlier command may have used the name with other paths or another revision.
-		if _, err := q.client.Submit(ctx, name, s); status.Code(err) != codes.AlreadyExists {
+		_, err = q.client.Submit(ctx, name, s)
+		if status.Code(err) == codes.AlreadyExists {
+			continue // An earlier command has used the name with other paths or another revision.
+		}
+		usable := true
+		if err == nil && len(earlier.Jobs) > 0 {
+			usable, err = q.canReuse(ctx, earlier.Jobs[0], r)
+		}
+		if usable || err != nil {
 			q.submitted[r] = name
 			return err
 		}

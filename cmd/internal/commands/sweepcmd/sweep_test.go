@@ -166,6 +166,60 @@ func TestRunIsReusedOnlyWithTheSameFiles(t *testing.T) {
 	assert.ErrorContains(t, err, "eval_digest is")
 }
 
+func TestQueuedJobIsReusedOnlyWithTheSameFiles(t *testing.T) {
+	enterProject(t)
+	f, runs, err := resolve(t, ownData+"--target-column label --steps 1 --shots 8 --seeds 1,2")
+	require.NoError(t, err)
+	load := func(r *run) job.Spec {
+		spec, err := f.loadSpec(t.Context(), r.settings, job.Load)
+		require.NoError(t, err)
+		return spec
+	}
+	spec := load(runs[0])
+	assert.Equal(t, spec.PoolDigest, load(runs[1]).PoolDigest)
+
+	var log strings.Builder
+	f.logTo(io.Discard, slog.New(slog.NewTextHandler(&log, nil)), new(sync.Map))
+	f.Addrs = []string{"cluster:7070"}
+	canReuse := func() bool {
+		q := queue{sweeper: f}
+		ok, err := q.canReuse(t.Context(), &coordpb.Job{Spec: spec.Canonical()}, runs[0])
+		require.NoError(t, err)
+		return ok
+	}
+	assert.True(t, canReuse())
+
+	writeRows(t, "edited")
+	assert.False(t, canReuse())
+	assert.NotEqual(t, spec.PoolDigest, load(runs[0]).PoolDigest)
+	assert.NotContains(t, log.String(), "reusing")
+
+	require.NoError(t, os.RemoveAll("model"))
+	assert.True(t, canReuse())
+	assert.Contains(t, log.String(), "reusing existing jobs")
+}
+
+func TestRunNameDoesNotDependOnOtherRuns(t *testing.T) {
+	const args = "--data train.csv --text-column text --target-column label --seeds 1 --models "
+	enterProject(t)
+	require.NoError(t, os.CopyFS("other/model", tiny.FS()))
+	both := mustResolve(t, args+"other/model,model")
+	require.Len(t, both, 2)
+
+	enterProject(t) // The project has also moved.
+	assert.Equal(t, both[1].name, mustResolve(t, args+"./model")[0].name)
+}
+
+func TestJobPrefixIsValidForAnyDirectory(t *testing.T) {
+	dir := t.TempDir()
+	t.Chdir(dir)
+	for out, want := range map[string]string{
+		".": filepath.Base(dir), "shard-0-of-2": filepath.Base(dir), "my sweep": "my_sweep", "runs/.v1-a": "_v1-a",
+	} {
+		assert.Equal(t, want+".", sweep.JobPrefix(out), out)
+	}
+}
+
 func TestMissingSplitIsReportedBeforeTraining(t *testing.T) {
 	enterProject(t)
 	testutil.WriteFile(t, "own.toml", []byte("name = 'own'\nsource = '{text}'\nanswer = 'label'\n"))

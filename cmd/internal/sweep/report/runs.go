@@ -119,7 +119,9 @@ func (c *collection) add(dir string, file *outputs.JobFile) error {
 		return err
 	}
 
-	r := &run{Key: filepath.Base(dir), JobFile: file, Evaluations: evaluations, dir: dir, untuned: file.UntunedEvaluation}
+	r := &run{
+		Key: filepath.Base(dir), JobFile: file, Evaluations: evaluations, dir: dir, untuned: file.UntunedEvaluation,
+	}
 	for _, e := range evaluations {
 		if int64(e.Step) != file.AdapterStep {
 			continue
