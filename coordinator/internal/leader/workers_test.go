@@ -137,6 +137,30 @@ func TestFirstGenerationFixesNumerics(t *testing.T) {
 	assert.Truef(t, slices.Equal(f.sessions[1:3], got), "ready are %v, want workers 1 and 2", namesOf(got))
 }
 
+// A later job of a queue starts below Nodes, but the first worker to load must not decide its numerics.
+func TestLaterJobWaitsForMostWorkersToLoad(t *testing.T) {
+	j := fleetJob(t, 3)
+	node := fleetNode(t, j)
+	earlier := tracker.NewWorker(&coordpb.Hello{WorkerId: "earlier", Addr: "10.0.9.9:7072"}, func(error) {})
+	earlier.Numerics = "gpu"
+	replicatest.Commit(t, node, generationStarted(node.Status(), []*tracker.Worker{earlier}))
+	replicatest.Commit(t, node, entry.JobCancelled(j.ID, ""))
+	j.ID = "later"
+	commitFleetJob(t, j, node)
+
+	f := emptyFleet(t, j, node, 4)
+	f.leader.cfg.Policy = policy.Policy{}
+	f.leader.cfg.MinNodes = 1
+	hello := &coordpb.Hello{WorkerId: "slow", Addr: "10.0.9.1:7072", Version: "v"}
+	f.leader.react(Event{Worker: tracker.NewWorker(hello, func(error) {}), Hello: hello})
+
+	f.connect(0, f.ready("gpu"))
+	require.False(t, f.leader.run.forming, "the job started while half of the workers were loading")
+
+	f.connect(1, f.ready("gpu"))
+	assert.True(t, f.leader.run.forming, "the job waits for a minority")
+}
+
 // A queued job without enough compatible workers releases them to other jobs, but does not fail.
 func TestIncompatibleWorkersBlockQueuedJob(t *testing.T) {
 	j := fleetJob(t, 2)
