@@ -27,7 +27,7 @@ var volatileFields = []string{
 	"seconds", "tokens_per_s", "generation", "workers", "job_id", "eval_runtime", "eval_samples_per_second",
 	"allreduce_bytes", "upload_bytes",
 	// The list of outputs has digests of these files, which cover the fields above.
-	"eval.jsonl", "trainer_state.json",
+	"eval.jsonl", "trainer_state.json", "job.json", "metrics.jsonl",
 }
 
 // resultFiles returns the files of an output directory by name, without volatileFields. It omits
