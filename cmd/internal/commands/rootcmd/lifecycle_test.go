@@ -254,7 +254,7 @@ func (p *project) Branch(t *rapid.T) {
 	r := &userRun{dir: p.newName(), history: &history{init: source.history, steps: 2}, initFlag: source.dir}
 	if rapid.Bool().Draw(t, "export") {
 		r.initFlag = source.dir + "/shared"
-		mustDo(t, "export "+source.dir+" --force --base-model owner/model --out "+r.initFlag)
+		mustDo(t, "export "+source.dir+" --force --out "+r.initFlag)
 		source.files = nil
 	}
 	p.runs = append(p.runs, r)

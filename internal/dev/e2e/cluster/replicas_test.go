@@ -84,6 +84,7 @@ func TestDecoderSurvivesTheLossOfAWorkerAndTheLeader(t *testing.T) {
 		"per-layer prompts": func(s *job.Settings) { s.PromptLayers = adapter.LayersAll },
 		"LoRA": func(s *job.Settings) {
 			modeltest.SetMethod(&s.Options, adapter.MethodLoRA)
+			s.LoRATargets = "q_proj,v_proj"
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
