@@ -266,7 +266,14 @@ func (p *project) Mistype(t *rapid.T) {
 	r := p.chooseFinished(t)
 	code, log := do(t, r.history.trainCommand(r.dir, r.initFlag)+" --seed 99", 0)
 	require.Equal(t, cli.ExitPermanent, code, log)
-	r.files["state/raft.db"] = string(testutil.ReadFile(p.outer, r.dir, "state/raft.db")) // It has a new term.
+	p.checkRefused(t, r)
+}
+
+// checkRefused requires that no file has changed, except the log's database. Merely opening that
+// commits a transaction, and an election records a new term.
+func (p *project) checkRefused(t *rapid.T, r *userRun) {
+	r.files["state/raft.db"] = string(testutil.ReadFile(p.outer, r.dir, "state/raft.db"))
+	p.Check(t)
 }
 
 // Edit adds a line to an output, or to a file of the user's own.
@@ -337,7 +344,7 @@ func (p *project) Restore(t *rapid.T) {
 		return
 	}
 	require.Contains(t, log, "restore the backup to an empty directory")
-	p.Check(t)
+	p.checkRefused(t, r)
 	require.NoError(t, os.RemoveAll(dir))
 	require.NoError(t, os.CopyFS(dir, os.DirFS(backup.dir)))
 	p.complete(t, r)
