@@ -110,21 +110,21 @@ func TestExtendAfterEarlyStop(t *testing.T) {
 func TestCanceledExtensionLeavesTheJobFinished(t *testing.T) {
 	m := New()
 	resume := &fsmpb.Entry{Body: &fsmpb.Entry_JobResumed{
-		JobResumed: &fsmpb.JobResumed{JobId: "job", Request: []byte("{}")},
+		JobResumed: &fsmpb.JobResumed{JobId: "id-job", Request: []byte("{}")},
 	}}
-	cancel := &fsmpb.Entry{Body: &fsmpb.Entry_JobCancelled{JobCancelled: &fsmpb.JobCancelled{JobId: "job.1"}}}
+	cancel := &fsmpb.Entry{Body: &fsmpb.Entry_JobCancelled{JobCancelled: &fsmpb.JobCancelled{JobId: "id-job.1"}}}
 	mustApply(t, m, queued("job"), impatient(1, 0), generation(1, 0, "w"), step(1, 1), finish(), resume)
 
 	m = restored(t, m)
 	assert.Empty(t, m.Ended())
 	mustApply(t, m, cancel)
 	require.Len(t, m.Ended(), 1)
-	assert.Equal(t, "job", m.Ended()[0].ID)
+	assert.Equal(t, "id-job", m.Ended()[0].ID)
 	assert.Equal(t, Finished, m.Ended()[0].Status)
 
 	m = restored(t, m)
 	mustApply(t, m, resume)
-	assert.Equal(t, "job.2", m.Queue()[0].ID)
+	assert.Equal(t, "id-job.2", m.Queue()[0].ID)
 }
 
 func TestEarlyStopInAQueue(t *testing.T) {
