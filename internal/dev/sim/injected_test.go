@@ -21,19 +21,19 @@ func TestInjectedBugs(t *testing.T) {
 	}{
 		{injected.SkipDigestComparison, 1},
 		{injected.AcceptStaleReport, 899},
-		{injected.AcceptReportOutOfOrder, 237},
+		{injected.AcceptReportOutOfOrder, 119},
 		{injected.ServeStaleRead, 43},
 		{injected.SkipFileComparison, 542},
-		{injected.ExitOnInvalidJob, 652},
+		{injected.ExitOnInvalidJob, 338},
 		{injected.TrustSingleFailure, 21},
 		{injected.SkipQuarantine, 123},
 		{injected.SkipLogChecksum, 187},
 		{injected.IgnoreLostDisk, 446},
 		{injected.SkipBootstrapRecovery, 683},
-		{injected.KeepStaleState, 2},
-		{injected.ApplyStepTwice, 6},
-		{injected.DiscardFinish, 65},
-		{injected.KeepEndedTerm, 5},
+		{injected.KeepStaleState, 12},
+		{injected.ApplyStepTwice, 5},
+		{injected.DiscardFinish, 1000},
+		{injected.KeepEndedTerm, 880},
 	} {
 		bug := string(test.bug)
 		t.Run(bug, func(t *testing.T) {

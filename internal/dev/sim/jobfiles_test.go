@@ -57,6 +57,23 @@ func (p *Plan) addFlaws(r *rand.Rand) {
 	}
 }
 
+// addLateMount restarts the replicas of some queues before their storage is mounted again. A leader
+// then loads an accepted job whose files are missing. Independent flaws rarely cause that, because a
+// job whose files are missing from the start is refused.
+func (p *Plan) addLateMount(r *rand.Rand) {
+	if !p.usesQueue() || len(p.Flaws) > 0 || r.IntN(3) != 0 {
+		return
+	}
+
+	at := between(r, faultWindow/8, faultWindow/4)
+	for _, host := range p.coordinators() {
+		p.Faults = append(p.Faults, Fault{At: at, For: 100 * time.Millisecond, Kind: Crash, Host: host})
+		for _, job := range jobNames {
+			p.Flaws = append(p.Flaws, Flaw{At: at, For: faultWindow / 2, Kind: Missing, Host: host, Job: job})
+		}
+	}
+}
+
 // hasFlaw reports whether a job's files ever have a flaw on host, or on any host if it is empty.
 func (p *Plan) hasFlaw(host, job string) bool {
 	return slices.ContainsFunc(p.Flaws, func(f Flaw) bool { return f.Job == job && (host == "" || f.Host == host) })

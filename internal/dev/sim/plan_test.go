@@ -285,6 +285,7 @@ func faultPlan(seed uint64) Plan {
 	p.addNarrowLink(seededRand(seed, "narrow link"))
 	p.addHangs(seededRand(seed, "hangs"))
 	p.addSuspensions(seededRand(seed, "suspensions"))
+	p.addLateMount(seededRand(seed, "late mount"))
 	if !p.usesQueue() {
 		p.WaitTimeout = 90 * time.Second
 	}
