@@ -20,9 +20,9 @@ func TestInjectedBugs(t *testing.T) {
 		likelySeed uint64
 	}{
 		{injected.SkipDigestComparison, 1},
-		{injected.AcceptStaleReport, 899},
+		{injected.AcceptStaleReport, 866},
 		{injected.AcceptReportOutOfOrder, 119},
-		{injected.ServeStaleRead, 43},
+		{injected.ServeStaleRead, 78},
 		{injected.SkipFileComparison, 542},
 		{injected.ExitOnInvalidJob, 338},
 		{injected.TrustSingleFailure, 21},

@@ -286,6 +286,7 @@ func faultPlan(seed uint64) Plan {
 	p.addHangs(seededRand(seed, "hangs"))
 	p.addSuspensions(seededRand(seed, "suspensions"))
 	p.addLateMount(seededRand(seed, "late mount"))
+	p.addLateReport(seededRand(seed, "late report"))
 	if !p.usesQueue() {
 		p.WaitTimeout = 90 * time.Second
 	}
@@ -301,6 +302,20 @@ func (p *Plan) addStaleMajority(loss Fault) {
 	p.Faults = append(p.Faults,
 		Fault{At: loss.At - missed, For: missed + loss.For, Kind: Crash, Host: others[0]},
 		Fault{At: loss.At, For: loss.For + 4*time.Second, Kind: Crash, Host: others[1]})
+}
+
+// addLateReport delays one worker's messages in some plans while another worker crashes, so that a
+// report arrives in the next generation. Independent faults rarely coincide like this.
+func (p *Plan) addLateReport(r *rand.Rand) {
+	if p.Replicas > 1 || p.Workers < 3 || r.IntN(16) != 0 {
+		return
+	}
+
+	const delay = 600 * time.Millisecond
+	at := between(r, faultWindow/8, faultWindow/4)
+	p.Faults = append(p.Faults,
+		Fault{At: at, For: delay, Kind: OneWayPartition, Host: "w1", Other: "c1"},
+		Fault{At: at + delay/3, For: delay, Kind: Crash, Host: "w2"})
 }
 
 // addSpares gives a third of the plans more workers than micro-batches, and a fault on one of them.
