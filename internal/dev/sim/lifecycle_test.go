@@ -94,6 +94,9 @@ func (p *Plan) addOutage(r *rand.Rand) (end time.Duration) {
 func (p *Plan) addLostLeader() (at time.Duration) {
 	p.SlowLoad = 0
 	p.SlowPairs = 500 * time.Millisecond
+	if p.Evaluate {
+		p.SlowPairs = 200 * time.Millisecond // One worker must score the whole split within progressTimeout.
+	}
 	p.Faults = append(p.Faults, Fault{At: 5 * time.Second, Kind: LostMachine, Host: Leader})
 	return p.end()
 }
