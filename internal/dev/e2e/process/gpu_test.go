@@ -120,7 +120,7 @@ func TestGPULostContext(t *testing.T) {
 	require.Equal(t, http.StatusInternalServerError, response.StatusCode)
 	server.mustEnd(4)
 
-	start(t, "dpt", "submit", "--coord", queue, "--steps", "1").mustEnd(0)
+	start(t, "dpt", "submit", "--coord", queue, "--name", "job", "--steps", "1").mustEnd(0)
 	worker.mustEnd(4)
 	assert.Contains(t, worker.stderr.String(), "CUDA error 719")
 }
