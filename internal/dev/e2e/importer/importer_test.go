@@ -79,17 +79,17 @@ func TestTrainSubmitAndPredict(t *testing.T) {
 // The documentation of an alias has only the fields that its comment names.
 func TestGoDocShowsEveryField(t *testing.T) {
 	for name, value := range map[string]any{
-		"worker/train.Config":          train.Config{},
-		"worker/train.Result":          train.Result{},
-		"worker/train.Evaluation":      train.Evaluation{},
-		"coordinator/client.Config":    client.Config{},
-		"coordinator/resolver.Request": resolver.Request{},
-		"coordinator/resolver.Columns": resolver.Columns{},
-		"dataset.Dialect":              dataset.Dialect{},
-		"dataset.TaskConfig":           dataset.TaskConfig{},
-		"model/pipeline.Config":        pipeline.Config{},
-		"model/pipeline.Evaluation":    pipeline.Evaluation{},
-		"model/pipeline.Prediction":    pipeline.Prediction{},
+		"worker/train.Config":               train.Config{},
+		"worker/train.Result":               train.Result{},
+		"coordinator/coordpb.JobEvaluation": coordpb.JobEvaluation{},
+		"coordinator/client.Config":         client.Config{},
+		"coordinator/resolver.Request":      resolver.Request{},
+		"coordinator/resolver.Columns":      resolver.Columns{},
+		"dataset.Dialect":                   dataset.Dialect{},
+		"dataset.TaskConfig":                dataset.TaskConfig{},
+		"model/pipeline.Config":             pipeline.Config{},
+		"model/pipeline.Evaluation":         pipeline.Evaluation{},
+		"model/pipeline.Prediction":         pipeline.Prediction{},
 	} {
 		doc, err := exec.Command("go", "doc", "github.com/dptune/dpt/"+name).Output()
 		require.NoError(t, err, name)
