@@ -304,14 +304,20 @@ func (e *evaluation) capacity(w *tracker.Worker) int {
 
 // reassignLateChunks speculatively gives overdue chunks to idle workers. The first result wins.
 func (e *evaluation) reassignLateChunks(evaluators []*tracker.Worker, held map[*tracker.Worker]int) {
-	if e.returned == 0 {
+	if e.missing == len(e.chunks) {
 		return
 	}
 
-	allowed := stragglerGrace + stragglerFactor*e.took/time.Duration(e.returned)
+	allowed := stragglerGrace + stragglerFactor*e.took/time.Duration(max(1, e.returned))
 	for i := range e.chunks {
 		h := &e.chunks[i]
 		if len(h.holders) == 0 || time.Since(h.holders[len(h.holders)-1].since) < allowed {
+			continue
+		}
+
+		// After a failover, every result so far may have come from a cache. The time to compute a chunk is
+		// then unknown, but a cached one is due at once.
+		if e.returned == 0 && !slices.Contains(h.cachedBy, h.holders[len(h.holders)-1].Worker) {
 			continue
 		}
 
