@@ -317,7 +317,7 @@ simulate: ## Simulate clusters under faults for SIM_SEEDS seeds, starting at SIM
 	@mkdir -p bin
 	$(GO) run ./internal/dev/sim/replay -o bin/simulation.test
 	cd internal/dev/sim && SIM_SEEDS=$(SIM_SEEDS) SIM_FROM=$(SIM_FROM) \
-	  ../../bin/simulation.test -test.run '^TestSimulation$$' -test.v -test.timeout 0
+	  '$(CURDIR)/bin/simulation.test' -test.run '^TestSimulation$$' -test.v -test.timeout 0
 
 BENCH ?= .
 BENCHTIME ?= 1s
