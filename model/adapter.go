@@ -84,7 +84,7 @@ func (b *Backbone) StagedLossGrads(w adapter.Weights, microBatches [][]Pair, aft
 	}
 
 	for i, pairs := range microBatches {
-		if !finite(losses[i]) || !allFinite(grads[i]) {
+		if !finite(losses[i]) || firstNonFinite(grads[i]) >= 0 {
 			return nil, nil, &MicroBatchError{Index: i, Err: b.nonFinitePair(w, pairs)}
 		}
 		results[i].sum()

@@ -15,11 +15,9 @@ import (
 	"runtime/debug"
 	"slices"
 	"sync"
-	"sync/atomic"
 
 	"github.com/dptune/dpt/internal/kernels"
 	"github.com/dptune/dpt/internal/numeric"
-	"github.com/dptune/dpt/internal/parallel"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/engine"
@@ -382,20 +380,9 @@ func checkFinite(prompt []float32) error {
 	return nil
 }
 
-// allFinite reports whether x has no NaN or infinity. It uses several cores for a large gradient.
-func allFinite(x []float32) bool {
-	var found atomic.Bool
-	parallel.Ranges(len(x), len(x), func(lo, hi int) {
-		if !kernels.Host.AllFinite(x[lo:hi]) {
-			found.Store(true)
-		}
-	})
-	return !found.Load()
-}
-
 // firstNonFinite returns the index of the first NaN or infinity, or -1.
 func firstNonFinite(x []float32) int {
-	if allFinite(x) {
+	if kernels.Host.AllFinite(x) {
 		return -1
 	}
 	return slices.IndexFunc(x, func(v float32) bool { return v-v != 0 })
