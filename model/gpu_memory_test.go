@@ -111,12 +111,18 @@ func randomAdapter(t *testing.T, b *Backbone, method string, seed int) (w adapte
 
 // sweepAllocations fails each allocation of a call in turn. The call must return the result of an
 // undisturbed one or a lack of memory, and must leave nothing behind that changes the next call.
-func sweepAllocations(t *testing.T, b, undisturbed *Backbone, newCall func(n int) func(*Backbone) (any, error)) {
-	for n := 1; ; n++ {
-		call := newCall(n)
-		want, err := call(undisturbed)
+// Two seeds alternate, so that what one call leaves behind is wrong for the next.
+func sweepAllocations(t *testing.T, b, undisturbed *Backbone, newCall func(seed int) func(*Backbone) (any, error)) {
+	var want [2]any
+	var err error
+	for seed := range want {
+		want[seed], err = newCall(seed)(undisturbed)
 		require.NoError(t, err)
+	}
 
+	for n := 1; ; n++ {
+		seed := n % len(want)
+		call := newCall(seed)
 		b.net.ReleaseMemory()
 		var got any
 		t.Setenv(emulated.Failing, fmt.Sprint(n))
@@ -127,7 +133,7 @@ func sweepAllocations(t *testing.T, b, undisturbed *Backbone, newCall func(n int
 			got, err = call(b)
 			require.NoErrorf(t, err, "the call after allocation %d", n)
 		}
-		require.Equalf(t, want, got, "allocation %d", n)
+		require.Equalf(t, want[seed], got, "allocation %d", n)
 
 		if counts.FailedAllocations == 0 {
 			require.Greater(t, n, 1, "the call must allocate")
@@ -167,8 +173,8 @@ func TestGPUAllocationFailures(t *testing.T) {
 				}
 
 				t.Run(fmt.Sprint(family, "/", method, "/", name), func(t *testing.T) {
-					sweepAllocations(t, b, undisturbed, func(n int) func(*Backbone) (any, error) {
-						w := randomAdapter(t, b, method, n)
+					sweepAllocations(t, b, undisturbed, func(seed int) func(*Backbone) (any, error) {
+						w := randomAdapter(t, b, method, seed)
 						return func(b *Backbone) (any, error) { return calls[name](b, w) }
 					})
 				})
@@ -184,8 +190,8 @@ func TestGPUAllocationFailuresInFineTuning(t *testing.T) {
 	// Each failure opens a new engine, whose self-test and cuBLASLt trials would take most of the time.
 	b.opt.architecture = nil
 	t.Setenv("DPT_LIBCUBLASLT", "none")
-	sweepAllocations(t, b, undisturbed, func(n int) func(*Backbone) (any, error) {
-		weights := nn.RandomTensor(uint64(n), "weights", []int{b.Weights()}, 0, 0.1)
+	sweepAllocations(t, b, undisturbed, func(seed int) func(*Backbone) (any, error) {
+		weights := nn.RandomTensor(uint64(seed), "weights", []int{b.Weights()}, 0, 0.1)
 		loaded, err := b.train(make([]float32, len(weights)))
 		require.NoError(t, err)
 		loaded.trainer.Model().ReleaseMemory()
