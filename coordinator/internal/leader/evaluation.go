@@ -308,16 +308,12 @@ func (e *evaluation) reassignLateChunks(evaluators []*tracker.Worker, held map[*
 		return
 	}
 
+	// After a failover, all results may have come from caches, which leaves only the grace period. An
+	// idle worker may then repeat a chunk needlessly, but waiting for a measurement could stall the job.
 	allowed := stragglerGrace + stragglerFactor*e.took/time.Duration(max(1, e.returned))
 	for i := range e.chunks {
 		h := &e.chunks[i]
 		if len(h.holders) == 0 || time.Since(h.holders[len(h.holders)-1].since) < allowed {
-			continue
-		}
-
-		// After a failover, every result so far may have come from a cache. The time to compute a chunk is
-		// then unknown, but a cached one is due at once.
-		if e.returned == 0 && !slices.Contains(h.cachedBy, h.holders[len(h.holders)-1].Worker) {
 			continue
 		}
 

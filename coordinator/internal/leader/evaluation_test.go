@@ -4,6 +4,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/assert"
+
+	"github.com/dptune/dpt/coordinator/coordpb"
 )
 
 func TestChunkCount(t *testing.T) {
@@ -33,4 +35,17 @@ func TestSmallEvaluationUsesEveryWorker(t *testing.T) {
 		assert.Len(t, e.awaitedFrom(w), 1)
 	}
 	assert.ElementsMatch(t, [][2]int{{0, 3}, {3, 7}, {7, 10}, {10, 14}}, shares)
+}
+
+func TestLateChunkIsReassignedAfterCachedResults(t *testing.T) {
+	f := newFleetWithExamples(t, 2, 2)
+	idle := f.sessions[0]
+	e := f.leader.run.eval
+	e.markCached(idle, &coordpb.CachedEvaluation{Chunks: []int32{0}})
+	f.answerChunk(idle)
+
+	late := &e.chunks[1].holders[0]
+	late.since = late.since.Add(-2 * stragglerGrace)
+	e.evaluate()
+	assert.Equal(t, []int{1}, e.awaitedFrom(idle))
 }
