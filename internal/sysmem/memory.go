@@ -16,7 +16,10 @@ const minLimit = 1 << 30
 
 // Check returns an error if need bytes exceed Limit.
 func Check(need int64) error {
-	if free := Available(); need < 0 || need > max(free, minLimit) {
+	if 0 <= need && need <= minLimit {
+		return nil // Reading the limits would take longer than reading most files.
+	}
+	if free := Available(); need < 0 || need > free {
 		return redact.SafeError(fmt.Sprintf("it needs %.1f GB of memory, but only %.1f GB are available",
 			float64(uint64(need))/1e9, float64(free)/1e9))
 	}
