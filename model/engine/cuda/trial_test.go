@@ -84,7 +84,7 @@ func TestWorkspace(t *testing.T) {
 	}
 }
 
-// Engines share a class exactly if they compute the same bits, whichever library they have.
+// Engines share a class exactly if their results are bitwise identical, whichever library they have.
 func TestNumericsDescribeResults(t *testing.T) {
 	classOf := func(settings ...emulated.Setting) string {
 		emulated.Use(t, settings...)

@@ -86,3 +86,22 @@ func TestTruncatedInitTextIsReported(t *testing.T) {
 	require.Zero(t, p.wait(), &p.log)
 	assert.Contains(t, p.log.String(), "--init-text is truncated")
 }
+
+func TestChangedInitialAdapterIsReported(t *testing.T) {
+	const warning = "the initial adapter has changed"
+	train := append([]string{"dpt", "train", "--steps", "1"}, tinyJob(t)...)
+	first := t.TempDir()
+	second := t.TempDir()
+	logOfSecond := func() string {
+		p := startProgram(t, train, []string{"--init", first, "--out", second})
+		require.Zero(t, p.wait(), &p.log)
+		return p.log.String()
+	}
+
+	mustFinish(t, train, []string{"--out", first})
+	logOfSecond()
+	assert.NotContains(t, logOfSecond(), warning)
+
+	mustFinish(t, train, []string{"--out", first, "--seed", "2", "--overwrite"})
+	assert.Contains(t, logOfSecond(), warning)
+}

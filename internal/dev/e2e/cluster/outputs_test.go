@@ -65,6 +65,13 @@ func TestFullVolumeBlocksOnlyTheJobs(t *testing.T) {
 	require.NoError(t, err)
 	assert.True(t, fetched.Interim)
 	assert.Equal(t, readFile(t, c.out, "long", adapter.FileName), readFile(t, dir, adapter.FileName))
+
+	earlier := t.TempDir()
+	require.NoError(t, os.WriteFile(filepath.Join(earlier, "job.json"), []byte("{}"), 0o644))
+	_, err = user.Fetch(t.Context(), "long", earlier, nil)
+	assert.ErrorContains(t, err, "would not describe its new adapter")
+	assert.NoFileExists(t, filepath.Join(earlier, adapter.FileName))
+
 	_, err = user.Cancel(t.Context(), "next")
 	require.NoError(t, err)
 
