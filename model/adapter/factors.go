@@ -46,8 +46,8 @@ func (file File) checkProduct(what string) error {
 	var distance, norm float64
 	for i, got := range file.Embeddings {
 		difference := float64(got) - float64(want[i])
-		distance += difference * difference
-		norm += float64(got) * float64(got)
+		distance += float64(difference * difference)
+		norm += float64(float64(got) * float64(got))
 	}
 
 	tolerance := 1e-4 // Another program may sum in another order.
