@@ -378,13 +378,3 @@ func product(a, b []float32, e, k, c int) []float32 {
 	}
 	return out
 }
-
-// withMetadata returns a copy of file's metadata with extra added.
-func (file File) withMetadata(extra map[string]string) map[string]string {
-	m := maps.Clone(file.Metadata)
-	if m == nil {
-		m = make(map[string]string)
-	}
-	maps.Copy(m, extra)
-	return m
-}

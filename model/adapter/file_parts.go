@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"math"
 	"os"
 	"path/filepath"
@@ -128,7 +129,9 @@ func (file File) NeedsKV() bool { return file.Prefix != nil && file.DecoderOnly(
 
 // write writes tensors with file's metadata, extra, and the settings of the LoRA and the head.
 func (file File) write(path string, tensors []Factor, extra map[string]string) error {
-	metadata := file.withMetadata(extra)
+	metadata := map[string]string{}
+	maps.Copy(metadata, file.Metadata)
+	maps.Copy(metadata, extra)
 	metadata[keyVersion] = adapterVersion
 	if file.Prefix != nil {
 		metadata[keyVersion] = extendedVersion

@@ -21,44 +21,26 @@ const readSize = 256 << 10
 type lineReader struct {
 	name   string // input name for error messages
 	src    *bufio.Reader
-	number int    // one-based number of the last line returned
-	buf    []byte // holds a line that is longer than src's buffer
+	number int // one-based number of the last line returned
 }
 
 func newLineReader(ctx context.Context, name string, r io.Reader) *lineReader {
 	return &lineReader{name: name, src: bufio.NewReaderSize(cli.ContextReader(ctx, r), readSize)}
 }
 
-// next returns the next line without its line ending, or io.EOF after the last line. The line is
-// valid until the next call. A last line without a line ending counts.
+// next returns the next line without its line ending, or io.EOF after the last line. A last line
+// without a line ending counts.
 func (l *lineReader) next() ([]byte, error) {
-	l.buf = l.buf[:0]
-	for {
-		part, err := l.src.ReadSlice('\n')
-		if err == bufio.ErrBufferFull {
-			l.buf = append(l.buf, part...)
-			continue
-		}
-
-		line := part
-		if len(l.buf) > 0 {
-			l.buf = append(l.buf, part...)
-			line = l.buf
-		}
-		if err == io.EOF && len(line) > 0 {
-			err = nil
-		}
-
-		if err != nil {
-			if err != io.EOF {
-				err = fmt.Errorf("%s: after line %d: %w", l.name, l.number, err)
-			}
-			return nil, err
-		}
-
-		l.number++
-		return bytes.TrimRight(line, "\r\n"), nil
+	line, err := l.src.ReadBytes('\n')
+	if err != nil && err != io.EOF {
+		return nil, fmt.Errorf("%s: after line %d: %w", l.name, l.number, err)
 	}
+	if len(line) == 0 {
+		return nil, io.EOF
+	}
+
+	l.number++
+	return bytes.TrimRight(line, "\r\n"), nil
 }
 
 // wouldBlock reports whether next may block, in which case pending output should be flushed.

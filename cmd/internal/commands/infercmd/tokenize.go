@@ -4,9 +4,9 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"io"
-	"strconv"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags/models"
@@ -44,7 +44,7 @@ func tokenize(in *lineReader, tok tokenizer.Tokenizer, eos bool, w io.Writer) (e
 	defer func() { err = errors.Join(err, out.Flush()) }()
 
 	var text string
-	var encoded []byte
+	encoder := json.NewEncoder(out)
 	for {
 		if in.wouldBlock() {
 			if err := out.Flush(); err != nil {
@@ -65,21 +65,12 @@ func tokenize(in *lineReader, tok tokenizer.Tokenizer, eos bool, w io.Writer) (e
 			return in.errorf("found null, want a JSON string")
 		}
 
-		encoded = append(encoded[:0], '[')
-		for _, id := range tok.Encode(text) {
-			encoded = strconv.AppendInt(encoded, int64(id), 10)
-			encoded = append(encoded, ',')
-		}
-
+		ids := append([]int32{}, tok.Encode(text)...) // A nil slice would be encoded as null.
 		if eos {
-			encoded = strconv.AppendInt(encoded, int64(tok.EOSID()), 10)
-			encoded = append(encoded, ',')
-		}
-		if len(encoded) > 1 {
-			encoded = encoded[:len(encoded)-1] // Drop the trailing comma.
+			ids = append(ids, tok.EOSID())
 		}
 
-		if _, err := out.Write(append(encoded, ']', '\n')); err != nil {
+		if err := encoder.Encode(ids); err != nil {
 			return nil // The deferred Flush returns the error.
 		}
 	}

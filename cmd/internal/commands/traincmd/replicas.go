@@ -225,15 +225,10 @@ func (o *options) workerAddr(listening net.Addr) string {
 		return listening.String()
 	}
 
-	_, port, err := net.SplitHostPort(listening.String())
-	if err != nil {
-		return listening.String()
-	}
-
 	for _, v := range o.peers {
 		id, addr, _ := strings.Cut(v, "=")
 		if host, _, err := net.SplitHostPort(addr); id == o.id && err == nil {
-			return net.JoinHostPort(host, port)
+			return net.JoinHostPort(host, strconv.Itoa(tcp.Port))
 		}
 	}
 

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"time"
 
@@ -247,9 +248,7 @@ func (s *sender) send(delta *coordpb.JobUpdate) error {
 		s.sent = map[string]string{}
 	}
 
-	for name, html := range update.Parts {
-		s.sent[name] = html
-	}
+	maps.Copy(s.sent, update.Parts)
 
 	line := ": keepalive\n\n"
 	if update.Steps != nil || update.Evaluations != nil || update.Other != nil || len(update.Parts) > 0 {

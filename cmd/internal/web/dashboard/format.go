@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dustin/go-humanize"
+
 	"github.com/dptune/dpt/cmd/internal/status/jobview"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/internal/format"
@@ -55,7 +57,8 @@ func number(v float64) string {
 	case v == 0:
 		return "0"
 	case size >= 10_000:
-		return thousands(strconv.FormatFloat(v, 'f', 0, 64))
+		const thinSpace = "\u202f"
+		return strings.ReplaceAll(humanize.Commaf(math.RoundToEven(v)), ",", thinSpace)
 	case size >= 100:
 		return strconv.FormatFloat(v, 'f', 0, 64)
 	case size < .001:
@@ -64,21 +67,6 @@ func number(v float64) string {
 
 	exponent := int(math.Floor(math.Log10(size)))
 	return strconv.FormatFloat(v, 'f', 3-exponent, 64)
-}
-
-// thousands puts a thin space between groups of three digits.
-func thousands(digits string) string {
-	sign := ""
-	if strings.HasPrefix(digits, "-") {
-		sign = "-"
-		digits = digits[1:]
-	}
-	var groups []string
-	for len(digits) > 3 {
-		groups = append([]string{digits[len(digits)-3:]}, groups...)
-		digits = digits[:len(digits)-3]
-	}
-	return sign + strings.Join(append([]string{digits}, groups...), "\u202f")
 }
 
 // duration writes a time with its two largest units.
