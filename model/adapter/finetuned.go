@@ -66,12 +66,6 @@ func (file File) BaseModel() string {
 	return *file.config.BaseModel
 }
 
-// BaseModel returns [File.BaseModel] of the adapter at path.
-func BaseModel(path string) (string, error) {
-	file, err := Read(path)
-	return file.BaseModel(), err
-}
-
 // IsLocalModel reports whether the name of a base model is a path, and not [OWNER/]NAME on the hub.
 func IsLocalModel(name string) bool {
 	name, _ = SplitRevision(name)

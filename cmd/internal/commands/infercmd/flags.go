@@ -78,8 +78,8 @@ func (f *pipelineFlags) defaultModel(path string) error {
 	if f.model != "" || path == "" {
 		return nil
 	}
-	base, err := adapter.BaseModel(path)
-	f.model = hub.NameOf(base)
+	saved, err := adapter.Read(path)
+	f.model = hub.NameOf(saved.BaseModel())
 	if _, missing := os.Stat(f.model); filepath.IsAbs(f.model) && errors.Is(missing, fs.ErrNotExist) {
 		return fault.Permanent(fmt.Errorf("%s was trained on the model in %s, which no longer exists; pass its "+
 			"new path as --model", path, f.model))

@@ -150,10 +150,7 @@ func (f *exportFlags) exportAdapter(saved adapter.File, logger *slog.Logger) (er
 		out.File.Metadata = maps.Clone(saved.Metadata)
 		out.File.Metadata["base_model"] = out.BaseModel
 	}
-	out.OpenModel = func() (*checkpoint.Model, error) {
-		m, _, err := openModel(f.model)
-		return m, err
-	}
+	out.OpenModel = tiny.Opener(f.model)
 	out.Base, err = describeBase(f.model, saved, logger)
 	if err != nil {
 		return err
@@ -179,12 +176,7 @@ func (f *exportFlags) exportAdapter(saved adapter.File, logger *slog.Logger) (er
 
 // adapterTokenizer returns the adapter's tokenizer and its files.
 func (f *exportFlags) adapterTokenizer(saved adapter.File) (tokenizer.Tokenizer, map[string][]byte, error) {
-	var modelFiles fs.FS = tiny.FS()
-	if f.model != "" {
-		modelFiles = fsutil.DirFS(f.model)
-	}
-
-	trained, err := f.tokenization(saved, modelFiles)
+	trained, err := f.tokenization(saved)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -193,7 +185,12 @@ func (f *exportFlags) adapterTokenizer(saved adapter.File) (tokenizer.Tokenizer,
 }
 
 // tokenization returns the adapter's tokenizer, with the directory of its vocabulary.
-func (f *exportFlags) tokenization(saved adapter.File, modelFiles fs.FS) (adapter.Tokenization, error) {
+func (f *exportFlags) tokenization(saved adapter.File) (adapter.Tokenization, error) {
+	var modelFiles fs.FS = tiny.FS()
+	if f.model != "" {
+		modelFiles = fsutil.DirFS(f.model)
+	}
+
 	base, err := tokenizer.OpenFS(modelFiles, tiny.NameOf(f.model))
 	if err != nil {
 		return adapter.Tokenization{}, err
@@ -211,7 +208,7 @@ func (f *exportFlags) tokenization(saved adapter.File, modelFiles fs.FS) (adapte
 
 // resolve applies the defaults for the adapter saved in path, and checks that the format can hold
 // it.
-func (f *exportFlags) resolve(cmd *cli.Command, path string, saved adapter.File) (err error) {
+func (f *exportFlags) resolve(cmd *cli.Command, path string, saved adapter.File) error {
 	switch {
 	case f.format != "":
 	case strings.EqualFold(filepath.Ext(f.out), ".gguf"):
@@ -259,19 +256,18 @@ func (f *exportFlags) resolve(cmd *cli.Command, path string, saved adapter.File)
 
 	// In the other cases, describeBase can assume a T5.
 	if f.model == "" && (merges || pretrained.NeedsModel(saved) || saved.DecoderOnly()) {
-		f.model, err = adapter.BaseModel(path)
-		f.model = hub.NameOf(f.model)
-		if err == nil && f.model == "" && saved.DecoderOnly() {
-			err = fmt.Errorf("adapter %s does not name its model; pass it with --model", f.adapter)
+		f.model = hub.NameOf(saved.BaseModel())
+		if f.model == "" && saved.DecoderOnly() {
+			return fmt.Errorf("adapter %s does not name its model; pass it with --model", f.adapter)
 		}
 	}
 
-	return err
+	return nil
 }
 
 // exportModel writes the base model with the adapter merged into it.
 func (f *exportFlags) exportModel(saved adapter.File, logger *slog.Logger) error {
-	m, files, err := openModel(f.model)
+	m, err := tiny.Opener(f.model)()
 	if err != nil {
 		return err
 	}
@@ -297,7 +293,7 @@ func (f *exportFlags) exportModel(saved adapter.File, logger *slog.Logger) error
 		return fmt.Errorf("the adapter does not fit --model: %w", err)
 	}
 
-	trained, err := f.tokenization(saved, files)
+	trained, err := f.tokenization(saved)
 	if err != nil {
 		return err
 	}
@@ -384,20 +380,10 @@ func (f *exportFlags) writeGGUF(
 	return fsutil.WriteFileAtomic(modelfilePath, []byte(modelfile.Text))
 }
 
-// openModel opens the model in dir, or the embedded one if dir is empty.
-func openModel(dir string) (*checkpoint.Model, fs.FS, error) {
-	if dir == "" {
-		m, err := tiny.Open()
-		return m, tiny.FS(), err
-	}
-	m, err := checkpoint.OpenModel(dir)
-	return m, fsutil.DirFS(dir), err
-}
-
 // describeBase describes the model in dir and checks that saved fits it. Without one, it assumes a
 // T5 of the adapter's width, whose other sizes PEFT infers when loading.
 func describeBase(dir string, saved adapter.File, logger *slog.Logger) (adapter.Base, error) {
-	m, _, err := openModel(dir)
+	m, err := tiny.Opener(dir)()
 	if err != nil {
 		return adapter.Base{}, err
 	}

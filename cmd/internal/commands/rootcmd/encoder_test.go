@@ -46,9 +46,9 @@ func TestEncoderWithPromptPredictsAndExports(t *testing.T) {
 	}
 
 	out := filepath.Join(t.TempDir(), "out")
-	base, err := adapter.BaseModel(run)
+	trained, err := adapter.Read(run)
 	require.NoError(t, err)
-	cmdtest.MustRun(t, nil, "export", run, "--base-model", base, "--out", out)
+	cmdtest.MustRun(t, nil, "export", run, "--base-model", trained.BaseModel(), "--out", out)
 	for _, name := range []string{"config.json", "modeling_dpt.py", "tokenizer_config.json", "tokenizer.json"} {
 		assert.Equal(t, testutil.ReadFile(t, run, "adapter", name), testutil.ReadFile(t, out, name), name)
 	}
