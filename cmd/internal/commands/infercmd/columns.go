@@ -8,6 +8,7 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
+	"github.com/dptune/dpt/coordinator/resolver"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/fault"
 )
@@ -16,23 +17,21 @@ import (
 // differently, and overrides the options with which training read its files. If there is no task,
 // "dpt eval" defines one with them.
 type columnFlags struct {
-	text          []string
-	label, target string
-	messages      string
-	reading       flags.Dialect
+	resolver.Columns
+	reading flags.Dialect
 }
 
 func (f *columnFlags) bindInputs(g *cli.Group) {
-	g.Strings(&f.text, "text-column", "read the input from column `NAME`; repeat it for several inputs, in the order "+
+	g.Strings(&f.Text, "text-column", "read the input from column `NAME`; repeat it for several inputs, in the order "+
 		"of training", cli.NotEmpty).DefaultText("as in training")
 }
 
 func (f *columnFlags) bindAnswer(g *cli.Group) {
-	g.String(&f.label, "label-column", "read the labels from column `NAME`", cli.NotEmpty).
+	g.String(&f.Label, "label-column", "read the labels from column `NAME`", cli.NotEmpty).
 		DefaultText("as in training")
-	g.String(&f.target, "target-column", "read the references from column `NAME`", cli.NotEmpty).
+	g.String(&f.Target, "target-column", "read the references from column `NAME`", cli.NotEmpty).
 		DefaultText("as in training")
-	g.String(&f.messages, "messages-column", "read the conversations from column `NAME`", cli.NotEmpty).
+	g.String(&f.Messages, "messages-column", "read the conversations from column `NAME`", cli.NotEmpty).
 		DefaultText("as in training")
 }
 
@@ -75,15 +74,15 @@ func (f *columnFlags) apply(cmd *cli.Command, task dataset.Task, template datase
 
 // rename returns the task with the flags' columns.
 func (f *columnFlags) rename(cmd *cli.Command, task dataset.Task, template dataset.Template) (dataset.Task, error) {
-	answer := cmp.Or(f.label, f.target)
-	inputs := f.text
+	answer := cmp.Or(f.Label, f.Target)
+	inputs := f.Text
 	switch {
-	case f.label != "" && f.target != "":
+	case f.Label != "" && f.Target != "":
 		return task, cmd.Usagef("--label-column and --target-column are mutually exclusive")
-	case f.messages != "" && (inputs != nil || !task.Conversational()):
+	case f.Messages != "" && (inputs != nil || !task.Conversational()):
 		return task, cmd.Usagef("--messages-column needs a task of conversations, and replaces --text-column; omit it")
-	case f.messages != "":
-		inputs = []string{f.messages}
+	case f.Messages != "":
+		inputs = []string{f.Messages}
 	case inputs == nil && answer == "":
 		return task, nil
 	}

@@ -40,7 +40,6 @@ type evalFlags struct {
 	json         bool
 	columns      columnFlags
 	metrics      []string
-	targetList   string
 	search       generationFlags
 	findings     dataset.Findings
 	run          *outputs.JobFile // run is nil unless the adapter is in a run's directory.
@@ -87,7 +86,7 @@ func Eval() *cli.Command {
 	f.columns.bindInputs(g)
 	f.columns.bindAnswer(g)
 	flags.BindSourcePrefix(g, &f.sourcePrefix).DefaultText("the adapter's")
-	flags.BindTargetList(g, &f.targetList).DefaultText("as in training")
+	flags.BindTargetList(g, &f.columns.TargetList).DefaultText("as in training")
 	g.Choice(&f.split, "split", "evaluate `SPLIT`: train, val, validation or test",
 		"train", "val", "validation", "test").DefaultText("val, or all rows of a file")
 	g.String(&f.template, "template", "format examples with template `NAME`: dpt, t5, or one from the task config").
@@ -230,7 +229,7 @@ func isPredictions(head []byte) bool {
 
 // withScoring applies --metrics and --target-list to a task.
 func (f *evalFlags) withScoring(task dataset.Task) (dataset.Task, error) {
-	return task.WithScoring(flags.MetricNames(f.metrics), f.targetList)
+	return task.WithScoring(flags.MetricNames(f.metrics), f.columns.TargetList)
 }
 
 // report writes the submission file, if requested, and prints the metrics of a labeled split.

@@ -93,7 +93,7 @@ func (f *evalFlags) defineByColumns(ctx context.Context, cmd *cli.Command, stder
 	names, _ := dataset.Columns(request.Data, dataset.Dialect{}) // Resolving the job reports an invalid file.
 	messages, completion := dataset.ConversationColumns(names)
 
-	namesColumn := c.text != nil || c.label != "" || c.target != "" || c.messages != ""
+	namesColumn := c.Text != nil || c.Label != "" || c.Target != "" || c.Messages != ""
 	definesTask := f.data != "" && (namesColumn || messages != "")
 	switch {
 	case !definesTask && f.adapter != "":
@@ -106,10 +106,8 @@ func (f *evalFlags) defineByColumns(ctx context.Context, cmd *cli.Command, stder
 		return nil, cmd.Usagef("--model is missing; pass the model to evaluate, or a run directory as RUN")
 	}
 
-	request.Columns = &resolver.Columns{
-		Text: c.text, Label: c.label, Target: c.target, Messages: c.messages, TargetList: f.targetList,
-		Dialect: c.reading.Apply(cmd, dataset.Dialect{}),
-	}
+	request.Columns = &c.Columns
+	request.Columns.Dialect = c.reading.Apply(cmd, dataset.Dialect{})
 	if !namesColumn {
 		request.Columns.Messages = messages
 		request.Columns.Completion = completion

@@ -127,7 +127,7 @@ func (f *predictFlags) run(ctx context.Context, cmd *cli.Command, schema *pipeli
 		return err
 	}
 
-	if f.columns.text != nil {
+	if f.columns.Text != nil {
 		task, err := f.columns.rename(cmd, schema.Task, schema.Template)
 		if err != nil {
 			return err
@@ -262,7 +262,7 @@ func (f *predictFlags) inputKind(
 func (f *predictFlags) resolveInput(cmd *cli.Command, schema *pipeline.Schema) (map[string]string, error) {
 	row := f.givenFields(cmd)
 	for name := range row {
-		if !slices.Contains(schema.Fields, name) && f.columns.text == nil {
+		if !slices.Contains(schema.Fields, name) && f.columns.Text == nil {
 			return nil, cmd.Usagef("template %s does not use --%s; omit it, or choose another --template",
 				schema.Template, name)
 		}

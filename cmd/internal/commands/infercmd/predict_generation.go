@@ -10,17 +10,15 @@ import (
 // generationFlags configures beam search, sampling and the constraints on repetition and length.
 type generationFlags struct {
 	model.Search
-	earlyStopping string
-	minLength     int
-	ngramSize     int
-	penalty       float64
+	minLength int
+	ngramSize int
+	penalty   float64
 }
 
 // bind adds the flags. If predicts is set, --top-k also limits the labels that are printed, and a base
 // model applies its own constraints.
 func (f *generationFlags) bind(cmd *cli.Command, predicts bool) {
 	f.Search = model.DefaultSearch()
-	f.earlyStopping = f.EarlyStopping
 	orTheModels := ""
 	if predicts {
 		orTheModels = ", or the model's without RUN"
@@ -30,7 +28,7 @@ func (f *generationFlags) bind(cmd *cli.Command, predicts bool) {
 	g.Int(&f.Beams, "num-beams", "use beam search with `N` beams; 1 is greedy decoding", cli.AtLeast(1))
 	g.Float(&f.LengthPenalty, "length-penalty", "set the beam search length penalty; positive values favor "+
 		"longer outputs")
-	g.Choice(&f.earlyStopping, "early-stopping", "stop beam search once --num-beams hypotheses are finished",
+	g.Choice(&f.EarlyStopping, "early-stopping", "stop beam search once --num-beams hypotheses are finished",
 		"false", "true", "never")
 	g.Int(&f.minLength, "min-length", "generate until the sequence has at least `N` tokens, counting the decoder's "+
 		"start token or a decoder-only model's input", cli.AtLeast(0)).DefaultText("0" + orTheModels)
@@ -53,7 +51,7 @@ func (f *generationFlags) bind(cmd *cli.Command, predicts bool) {
 // search returns the validated generation config. For a classifier that does not sample,
 // --top-k is not part of it.
 func (f *generationFlags) search(cmd *cli.Command, classifies bool) (pipeline.GenerationConfig, error) {
-	stop := pipeline.EarlyStopping(f.earlyStopping)
+	stop := pipeline.EarlyStopping(f.EarlyStopping)
 	cfg := pipeline.GenerationConfig{
 		NumBeams:      ifSet(cmd, "num-beams", &f.Beams),
 		LengthPenalty: ifSet(cmd, "length-penalty", &f.LengthPenalty),

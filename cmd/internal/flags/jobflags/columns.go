@@ -17,24 +17,19 @@ import (
 
 // columnFlags defines a task without a task config.
 type columnFlags struct {
-	text          []string
-	label, target string
-	targetList    string
-	messages      string
-	completion    string // completion is set only if the columns are recognized.
-	reading       flags.Dialect
-	dialect       dataset.Dialect // dialect is the result of reading.
-	flagNames     []string
+	resolver.Columns               // Completion is set only if the columns are recognized.
+	reading          flags.Dialect // reading determines Columns.Dialect.
+	flagNames        []string
 }
 
 func (f *Flags) bindColumns() {
 	c := &f.columns
 	g := f.group("Columns (instead of a task)")
-	g.Strings(&c.text, "text-column", "read the input from column `NAME`; may be repeated")
-	g.String(&c.label, "label-column", "predict the labels in column `NAME`", oneColumn(&c.label))
-	g.String(&c.target, "target-column", "generate the text in column `NAME`", oneColumn(&c.target))
-	flags.BindTargetList(g, &c.targetList)
-	g.String(&c.messages, "messages-column", "learn the assistant's turns of the conversations in column `NAME`",
+	g.Strings(&c.Text, "text-column", "read the input from column `NAME`; may be repeated")
+	g.String(&c.Label, "label-column", "predict the labels in column `NAME`", oneColumn(&c.Label))
+	g.String(&c.Target, "target-column", "generate the text in column `NAME`", oneColumn(&c.Target))
+	flags.BindTargetList(g, &c.TargetList)
+	g.String(&c.Messages, "messages-column", "learn the assistant's turns of the conversations in column `NAME`",
 		cli.NotEmpty).DefaultText("that of OpenAI's, ShareGPT's, TRL's or Alpaca's format")
 	c.reading.Bind(g)
 	c.flagNames = g.Names()
@@ -82,9 +77,9 @@ func (f *Flags) explain(err error, file string) error {
 	}
 
 	c := f.columns
-	names, _ := dataset.Columns(file, c.dialect) // err covers a file that cannot be read.
-	kinds := append([]string{"label", "target", "messages"}, slices.Repeat([]string{"text"}, len(c.text))...)
-	requested := append([]string{c.label, c.target, c.messages}, c.text...)
+	names, _ := dataset.Columns(file, c.Dialect) // err covers a file that cannot be read.
+	kinds := append([]string{"label", "target", "messages"}, slices.Repeat([]string{"text"}, len(c.Text))...)
+	requested := append([]string{c.Label, c.Target, c.Messages}, c.Text...)
 	for i, name := range requested {
 		outer, _, _ := strings.Cut(name, ".")
 		found := slices.Contains(names, name) || slices.Contains(names, outer)
@@ -103,9 +98,9 @@ const columnsRemedy = "pass --text-column NAME, and --label-column NAME to class
 // conversations of a file. hasModel tells whether another flag determines the model.
 func (f *Flags) checkColumns(data string, hasModel bool) (*resolver.Columns, error) {
 	c := &f.columns
-	c.dialect = c.reading.Apply(f.cmd, dataset.Dialect{})
+	c.Dialect = c.reading.Apply(f.cmd, dataset.Dialect{})
 
-	answer := c.label + c.target
+	answer := c.Label + c.Target
 	statErr := cli.ExistingFile(data)
 	onlyRemote := f.InspectRemote != nil && statErr != nil
 	switch {
@@ -117,36 +112,33 @@ func (f *Flags) checkColumns(data string, hasModel bool) (*resolver.Columns, err
 		return nil, f.cmd.Usagef("--data %s: %v", data, statErr)
 	case dataset.IsDataFile(data) && statErr != nil && !onlyRemote:
 		return nil, f.cmd.Usagef("--data %s: no such file; pass the path of the training file", data)
-	case c.messages != "" && (len(c.text) > 0 || answer != ""):
+	case c.Messages != "" && (len(c.Text) > 0 || answer != ""):
 		return nil, f.cmd.Usagef("--messages-column holds both the input and the answer; omit the other column flags")
-	case c.label != "" && c.target != "":
+	case c.Label != "" && c.Target != "":
 		return nil, f.cmd.Usagef("pass --label-column to classify or --target-column to generate text, but not both")
-	case c.messages == "" && onlyRemote && dataset.IsDataFile(data):
+	case c.Messages == "" && onlyRemote && dataset.IsDataFile(data):
 		// Without any column, the coordinator looks for conversations.
-		if (len(c.text) == 0) != (answer == "") {
+		if (len(c.Text) == 0) != (answer == "") {
 			return nil, f.cmd.Usagef(columnsRemedy)
 		}
-	case c.messages == "" && (len(c.text) == 0 || answer == ""):
+	case c.Messages == "" && (len(c.Text) == 0 || answer == ""):
 		if err := f.selectMessagesColumn(data); err != nil {
 			return nil, err
 		}
 	}
 
 	switch {
-	case !hasModel && c.messages != "":
+	case !hasModel && c.Messages != "":
 		return nil, f.cmd.Usagef("--model is missing; pass a chat model, such as HuggingFaceTB/SmolLM2-135M-Instruct")
-	case !hasModel && c.label == "":
+	case !hasModel && c.Label == "":
 		return nil, f.cmd.Usagef("--model is missing; pass a model that generates text, such as google/flan-t5-small")
-	case slices.Contains(c.text, answer):
+	case slices.Contains(c.Text, answer):
 		return nil, f.cmd.Usagef("column %q is both an input and the answer; choose different columns", answer)
-	case strings.ContainsAny(strings.Join(c.text, "")+c.messages, "{}"):
+	case strings.ContainsAny(strings.Join(c.Text, "")+c.Messages, "{}"):
 		return nil, f.cmd.Usagef("an input column needs a name without braces; rename the column")
 	}
 
-	return &resolver.Columns{
-		Text: c.text, Label: c.label, Target: c.target, Messages: c.messages, Completion: c.completion,
-		TargetList: c.targetList, Dialect: c.dialect,
-	}, nil
+	return new(c.Columns), nil
 }
 
 // selectMessagesColumn completes the column flags if none names a column and the training file has
@@ -158,17 +150,17 @@ func (f *Flags) selectMessagesColumn(data string) error {
 	if file == "" {
 		return f.cmd.Usagef(columnsRemedy)
 	}
-	names, err := dataset.Columns(file, c.dialect)
+	names, err := dataset.Columns(file, c.Dialect)
 	if err != nil {
 		return f.explain(err, file)
 	}
 
-	namesColumn := len(c.text) > 0 || c.label != "" || c.target != ""
+	namesColumn := len(c.Text) > 0 || c.Label != "" || c.Target != ""
 	messages, completion := dataset.ConversationColumns(names)
 	if namesColumn || messages == "" {
 		return f.cmd.Usagef("%s; %s", describeColumns(file, names), columnsRemedy)
 	}
-	c.messages = messages
-	c.completion = completion
+	c.Messages = messages
+	c.Completion = completion
 	return nil
 }
