@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/setting"
 	"github.com/dptune/dpt/model/adapter"
 )
@@ -71,16 +72,8 @@ func (s Settings) validateHead() error {
 			"head", HeadLinear, "lm, because "+dataset.TaskPhrase(tasks[0].Name())+" generates text"))
 }
 
-// FamilyError reports that a kind of model does not support a job's method or task.
-type FamilyError struct{ model, limitation string }
-
-func (e FamilyError) Error() string { return fmt.Sprintf("model %s is %s", e.model, e.limitation) }
-
-// Permanent returns true, because the same job would fail again.
-func (e FamilyError) Permanent() bool { return true }
-
-// CheckFamily returns a [FamilyError] if a model of the given family cannot train the job. Unknown
-// tasks are reported when loading.
+// CheckFamily returns a permanent error if a model of the given family cannot train the job.
+// Unknown tasks are reported when loading.
 func (s Settings) CheckFamily(family Family) error {
 	tasks, err := ParseTasks(s.Task, s.TaskConfigs...)
 	if err != nil {
@@ -90,11 +83,12 @@ func (s Settings) CheckFamily(family Family) error {
 
 	switch {
 	case family == Encoder && (!oneClassification || !s.AllowsHead() || s.Head == HeadLM):
-		return FamilyError{s.Model, "an encoder, which only trains an adapter with a linear head on one " +
-			"classification task; for anything else, choose a model that generates text, such as google/flan-t5-small"}
+		return fault.Permanent(fmt.Errorf("model %s is an encoder, which only trains an adapter with a linear head "+
+			"on one classification task; for anything else, choose a model that generates text, such as "+
+			"google/flan-t5-small", s.Model))
 	case family == Decoder && (s.FineTunes() || s.NeedsHead() || s.Head == HeadLinear):
-		return FamilyError{s.Model, "decoder-only, and supports neither full fine-tuning nor a linear head; " +
-			"choose method dpt or lora, which can rank labels"}
+		return fault.Permanent(fmt.Errorf("model %s is decoder-only, and supports neither full fine-tuning nor a "+
+			"linear head; choose method dpt or lora, which can rank labels", s.Model))
 	}
 	return nil
 }

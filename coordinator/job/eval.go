@@ -184,7 +184,7 @@ func (s *EvalSet) sample(n int) *EvalSet {
 // one. Published checkpoints know T5's formats, so any other template would understate the
 // baseline.
 func UntunedTemplate(tasks []dataset.Task, trained dataset.Template) dataset.Template {
-	if trained != dataset.Record && allHaveTemplate(tasks, dataset.T5) {
+	if trained != dataset.Record && AllHaveTemplate(tasks, dataset.T5) {
 		return dataset.T5
 	}
 	return trained
@@ -368,7 +368,8 @@ func (s *EvalSet) qualify(split *dataset.Split, metrics dataset.Metrics) dataset
 	return metrics
 }
 
-func allHaveTemplate(tasks []dataset.Task, name dataset.Template) bool {
+// AllHaveTemplate reports whether every task defines the named template.
+func AllHaveTemplate(tasks []dataset.Task, name dataset.Template) bool {
 	lacksTemplate := func(t dataset.Task) bool { return !slices.Contains(t.Templates(), name) }
 	return !slices.ContainsFunc(tasks, lacksTemplate)
 }

@@ -11,6 +11,7 @@ import (
 
 // Tasks is a parsed list of tasks.
 type Tasks struct {
+	List        []dataset.Task       // List holds the tasks, in their order.
 	Names       string               // Names is comma-separated.
 	TaskConfigs []dataset.TaskConfig // TaskConfigs defines the custom tasks.
 	// Dir is the default data directory: that of the first task config if all tasks are custom, and
@@ -47,12 +48,9 @@ func ReadTasks(list string, custom ...dataset.TaskConfig) (t Tasks, err error) {
 	}
 
 	t.Names = strings.Join(names, ",")
-	_, err = t.List()
+	t.List, err = ParseTasks(t.Names, t.TaskConfigs...)
 	return t, err
 }
-
-// List returns the tasks, in their order.
-func (t Tasks) List() ([]dataset.Task, error) { return ParseTasks(t.Names, t.TaskConfigs...) }
 
 // IsDataPath reports whether name has the extension of a data file or an archive.
 func IsDataPath(name string) bool {

@@ -27,11 +27,7 @@ func describe(tasks []dataset.Task) TaskConfigs {
 		return ""
 	}
 
-	data, err := json.Marshal(list)
-	if err != nil {
-		panic(fmt.Sprintf("job: marshal task configs: %v", err))
-	}
-	return TaskConfigs(data)
+	return TaskConfigs(mustMarshal(list))
 }
 
 // String returns a digest of the configs for use in messages.

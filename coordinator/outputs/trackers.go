@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/fsm"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs/tensorboard"
@@ -63,11 +64,6 @@ func (t *trackers) resetIfAhead(committed int64) (bool, error) {
 	return true, t.events.Reset()
 }
 
-// epoch converts a step to a fractional epoch.
-func (t *trackers) epoch(step int64) float64 {
-	return float64(step) / float64(max(1, t.spec.StepsPerEpoch))
-}
-
 // step adds a line of metrics.jsonl. Events that an earlier process has written are not repeated.
 func (t *trackers) step(l StepLine) error {
 	t.last = l.Step
@@ -76,7 +72,7 @@ func (t *trackers) step(l StepLine) error {
 
 	if l.Step%t.every == 0 || l.Step == t.spec.Steps {
 		t.history = append(t.history, logEntry{
-			"epoch": t.epoch(l.Step), "step": l.Step, "loss": t.loss / float64(t.losses),
+			"epoch": t.spec.EpochsAt(ids.Step(l.Step)), "step": l.Step, "loss": t.loss / float64(t.losses),
 			"learning_rate": l.LR, "grad_norm": l.GradNorm,
 		})
 		t.loss = 0
@@ -93,7 +89,7 @@ func (t *trackers) step(l StepLine) error {
 		tensorboard.Scalar{Tag: "train/grad_norm", Value: l.GradNorm},
 		tensorboard.Scalar{Tag: "train/tokens_per_s", Value: l.TokensPerSec},
 		tensorboard.Scalar{Tag: "train/workers", Value: float64(l.Workers)},
-		tensorboard.Scalar{Tag: "train/epoch", Value: t.epoch(l.Step)},
+		tensorboard.Scalar{Tag: "train/epoch", Value: t.spec.EpochsAt(ids.Step(l.Step))},
 	)
 }
 
@@ -150,7 +146,7 @@ func (t *trackers) writeState() error {
 		}
 
 		entry := logEntry{
-			"epoch": t.epoch(int64(e.Step)), "step": int64(e.Step), "eval_loss": e.Loss, "eval_score": e.Score,
+			"epoch": t.spec.EpochsAt(e.Step), "step": int64(e.Step), "eval_loss": e.Loss, "eval_score": e.Score,
 			"eval_runtime": e.Seconds, "eval_samples_per_second": float64(e.Examples) / max(e.Seconds, 1e-9),
 		}
 		for _, m := range metrics {
@@ -168,7 +164,7 @@ func (t *trackers) writeState() error {
 		"best_global_step":      nil,
 		"best_metric":           nil,
 		"best_model_checkpoint": nil,
-		"epoch":                 t.epoch(t.last),
+		"epoch":                 t.spec.EpochsAt(ids.Step(t.last)),
 		"eval_steps":            t.spec.EvalEvery,
 		"global_step":           t.last,
 		"is_hyper_param_search": false,

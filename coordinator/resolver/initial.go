@@ -56,7 +56,8 @@ func (r *resolver) inheritedTemplate() candidate[string] {
 		return candidate[string]{}
 	}
 	trained := r.initial.Task
-	applies := trained.BuiltIn == r.tasks[0].Embedded() && r.allTasksHave(dataset.Template(trained.Template))
+	hasTemplate := job.AllHaveTemplate(r.tasks, dataset.Template(trained.Template))
+	applies := trained.BuiltIn == r.tasks[0].Embedded() && hasTemplate
 	return when(applies, because(trained.Template, FromInitialAdapter))
 }
 

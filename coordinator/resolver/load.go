@@ -215,8 +215,7 @@ func (r *Request) readTasks() error {
 		return err
 	}
 
-	tasks, _ := list.List() // ReadTasks has parsed them.
-	for _, task := range tasks {
+	for _, task := range list.List {
 		if _, err := task.Fields(cmp.Or(dataset.Template(r.Template), dataset.DPT)); err != nil {
 			return &TemplateError{err}
 		}

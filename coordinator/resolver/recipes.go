@@ -212,7 +212,7 @@ func (r *resolver) defaultTemplate() dataset.Template {
 	switch {
 	case r.Recipe == Paper:
 		return dataset.Paper
-	case r.Recipe == Standard && r.isSuperGLUE() && r.allTasksHave(dataset.Record):
+	case r.Recipe == Standard && r.isSuperGLUE() && job.AllHaveTemplate(r.tasks, dataset.Record):
 		return dataset.Record
 	case r.Recipe == Standard:
 		return dataset.T5

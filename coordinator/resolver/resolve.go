@@ -211,7 +211,7 @@ func (r *resolver) resolveRecipe() error {
 	r.Template = pick(r, "template",
 		chosen(r.request.Template),
 		r.inheritedTemplate(),
-		when(r.allTasksHave(template), because(string(template), "recipe "+r.Recipe)),
+		when(job.AllHaveTemplate(r.tasks, template), because(string(template), "recipe "+r.Recipe)),
 		because(string(dataset.DPT), FromDefault))
 	return nil
 }
@@ -403,12 +403,7 @@ func (r *resolver) resolveEvaluation() {
 	}
 }
 
-func (r *resolver) allTasksHave(template dataset.Template) bool {
-	lacksTemplate := func(task dataset.Task) bool { return !slices.Contains(task.Templates(), template) }
-	return !slices.ContainsFunc(r.tasks, lacksTemplate)
-}
-
-func (r *resolver) isSuperGLUE() bool { return r.allTasksHave(dataset.Paper) }
+func (r *resolver) isSuperGLUE() bool { return job.AllHaveTemplate(r.tasks, dataset.Paper) }
 
 func (r *resolver) hasTask(name string) bool {
 	return slices.ContainsFunc(r.tasks, func(task dataset.Task) bool { return task.Name() == name })

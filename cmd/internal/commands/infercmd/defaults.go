@@ -155,8 +155,7 @@ func (r record) warnOfOtherSources(tasks []dataset.Task, prefix string, logger *
 // templateFor returns the chosen template, or else the recorded one if all the tasks have it, or
 // "".
 func (r record) templateFor(tasks []dataset.Task, chosen string) dataset.Template {
-	lacksTemplate := func(task dataset.Task) bool { return !slices.Contains(task.Templates(), r.template) }
-	if chosen == "" && !slices.ContainsFunc(tasks, lacksTemplate) {
+	if chosen == "" && job.AllHaveTemplate(tasks, r.template) {
 		return r.template
 	}
 	return dataset.Template(chosen)

@@ -40,7 +40,7 @@ func (f *evalFlags) selectTasks(ctx context.Context, cmd *cli.Command, stderr io
 			return nil, err
 		}
 		f.data = cmp.Or(f.data, list.Dir)
-		tasks, _ = list.List() // ReadTasks has parsed them.
+		tasks = list.List
 		recorded.warnOfOtherSources(tasks, f.sourcePrefix, cli.DefaultLog().Logger(stderr))
 	case tasks == nil:
 		return f.defineByColumns(ctx, cmd, stderr)

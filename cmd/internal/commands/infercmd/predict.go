@@ -405,8 +405,7 @@ func (r record) findTask(name string) (task dataset.Task, dir string, err error)
 	if err != nil {
 		return task, "", fmt.Errorf("--task: %w", err)
 	}
-	tasks, _ := list.List() // ReadTasks has parsed them.
-	return tasks[0], list.Dir, nil
+	return list.List[0], list.Dir, nil
 }
 
 // loadSchema returns the task and the template, and completes the lengths.

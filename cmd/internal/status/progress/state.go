@@ -11,6 +11,7 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/format"
 	"github.com/dptune/dpt/model/tiny"
@@ -80,7 +81,7 @@ func (s *state) plan() string {
 		return text + "one fit to " + format.Count(spec.TrainExamples, "example") + "."
 	}
 	return text + fmt.Sprintf("%s of %s, %.1f epochs, learning rate %g.", format.Count(spec.Steps, "step"),
-		format.Count(spec.BatchSize, "example"), float64(spec.Steps)/float64(max(1, spec.StepsPerEpoch)), spec.LR)
+		format.Count(spec.BatchSize, "example"), spec.EpochsAt(ids.Step(spec.Steps)), spec.LR)
 }
 
 // firstEstimate returns true once per job, at the first call at which the remaining time is known.
