@@ -13,6 +13,8 @@ import (
 	"strings"
 
 	"github.com/dustin/go-humanize/english"
+
+	"github.com/dptune/dpt/internal/fsutil"
 )
 
 // Check validates a flag value. Its error states the requirement, such as "want at least 1", and is
@@ -86,10 +88,7 @@ func existing(path, want string, dirs, files bool) error {
 		return fmt.Errorf("does not exist, want %s", want)
 	case err != nil:
 		// The caller names the path, so only the reason is needed.
-		if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
-			err = pathErr.Err
-		}
-		return fmt.Errorf("%w, want %s", err, want)
+		return fmt.Errorf("%w, want %s", fsutil.StripPath(err), want)
 	case info.IsDir() && !dirs:
 		return fmt.Errorf("found a directory, want %s", want)
 	case !info.IsDir() && !files:

@@ -107,18 +107,18 @@ func Endpoints(addrs []string) *endpoints.Set {
 	return endpoints.New(addrs, dir)
 }
 
-// Connect checks the flags and returns a client with the default configuration.
-func (f *Coordinator) Connect(cmd *cli.Command) (*client.Client, error) {
+// Connect checks the flags and returns a client; see [Coordinator.Client].
+func (f *Coordinator) Connect(cmd *cli.Command, cfg client.Config) (*client.Client, error) {
 	if err := f.Check(cmd); err != nil {
 		return nil, err
 	}
-	return f.Client(client.Config{})
+	return f.Client(cfg)
 }
 
 // Print makes cmd connect to the coordinator and print the result of call. It returns cmd.
 func (f *Coordinator) Print(cmd *cli.Command, call func(context.Context, *client.Client) (string, error)) *cli.Command {
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
-		c, err := f.Connect(cmd)
+		c, err := f.Connect(cmd, client.Config{})
 		if err != nil {
 			return err
 		}
@@ -136,7 +136,7 @@ func (f *Coordinator) Print(cmd *cli.Command, call func(context.Context, *client
 // when it is called.
 func (f *Coordinator) Inspect(cmd *cli.Command) func(context.Context, job.Files) (job.Description, error) {
 	return func(ctx context.Context, files job.Files) (job.Description, error) {
-		c, err := f.Connect(cmd)
+		c, err := f.Connect(cmd, client.Config{})
 		if err != nil {
 			return job.Description{}, err
 		}

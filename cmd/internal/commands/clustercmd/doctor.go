@@ -61,10 +61,7 @@ func Doctor() *cli.Command {
 	f.BindWithDir(cmd)
 
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
-		if err := f.Check(cmd); err != nil {
-			return err
-		}
-		c, err := f.Client(client.Config{
+		c, err := f.Connect(cmd, client.Config{
 			Timeout: probeTimeout, RetryTimeout: time.Nanosecond, Logger: cli.Log{Quiet: true}.Logger(std.Err),
 		})
 		if err != nil {

@@ -295,15 +295,15 @@ func (f *predictFlags) resolveInput(cmd *cli.Command, schema *pipeline.Schema) (
 			dataset.TaskPhrase(schema.Task.Name()), strings.Join(schema.Fields, " and --"))
 	}
 
-	return map[string]string{firstField(schema): text}, nil
+	return map[string]string{fieldsOf(schema)[0]: text}, nil
 }
 
-// firstField returns the first field of the task, or "source" if there is no task.
-func firstField(schema *pipeline.Schema) string {
+// fieldsOf returns the fields of the task, or only "source" if there is no task.
+func fieldsOf(schema *pipeline.Schema) []string {
 	if len(schema.Fields) == 0 {
-		return "source"
+		return []string{"source"}
 	}
-	return schema.Fields[0]
+	return schema.Fields
 }
 
 // holdsLines reports whether a file has one text per line, instead of a table.
@@ -312,7 +312,7 @@ func holdsLines(path string, schema *pipeline.Schema, dialect dataset.Dialect) b
 		return false
 	}
 	names, _ := dataset.Columns(path, dialect) // Plain text need not be a valid table.
-	return !slices.Contains(names, firstField(schema))
+	return !slices.Contains(names, fieldsOf(schema)[0])
 }
 
 // bindFields adds a flag for each task field. It must find the task in args before they are parsed.

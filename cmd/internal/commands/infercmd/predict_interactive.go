@@ -14,10 +14,7 @@ import (
 // interact prompts for fields on a terminal and prints predictions until the input ends.
 func (p *predictor) interact(ctx context.Context, std cli.IO) error {
 	in := newLineReader(ctx, "standard input", std.In)
-	fields := p.Schema().Fields
-	if len(fields) == 0 {
-		fields = []string{"source"}
-	}
+	fields := fieldsOf(p.Schema())
 	if _, err := fmt.Fprintf(std.Err, "%s. Press Ctrl-D to exit.\n", p.about()); err != nil {
 		return err
 	}

@@ -20,7 +20,7 @@ import (
 
 // predictTable copies a CSV or TSV file with a header, appending prediction columns.
 func (p *predictor) predictTable(ctx context.Context, name string, r io.Reader) error {
-	in, err := p.reading.OpenTable(cli.ContextReader(ctx, r), p.format, p.fields())
+	in, err := p.reading.OpenTable(cli.ContextReader(ctx, r), p.format, fieldsOf(p.Schema()))
 	if err != nil {
 		return fmt.Errorf("%s: %w", name, explainDataError(err))
 	}
@@ -90,14 +90,6 @@ func (p *predictor) predictTable(ctx context.Context, name string, r io.Reader) 
 	}
 }
 
-// fields returns the fields that an input needs.
-func (p *predictor) fields() []string {
-	if fields := p.Schema().Fields; fields != nil {
-		return fields
-	}
-	return []string{"source"}
-}
-
 // predictFile predicts each row of a data file.
 func (p *predictor) predictFile(ctx context.Context, path string) error {
 	schema := p.Schema()
@@ -156,7 +148,7 @@ func (p *predictor) warnHeaderless(name string) {
 
 // rowInput builds an input from the task's fields, or from the "source" field if there is no task.
 func (p *predictor) rowInput(fields map[string]string) (*pipeline.Input, error) {
-	for _, name := range p.fields() {
+	for _, name := range fieldsOf(p.Schema()) {
 		if !utf8.ValidString(fields[name]) {
 			return nil, fmt.Errorf("field %q is not valid UTF-8; convert the input to UTF-8, or set --encoding "+
 				"to read a file in another encoding", name)

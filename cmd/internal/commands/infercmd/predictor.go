@@ -116,7 +116,7 @@ func (p *predictor) predictRow(ctx context.Context, row map[string]string) error
 // lines that suggest another one, because they would otherwise get a plausible prediction.
 func (p *predictor) parseLine(line []byte, first bool) (*pipeline.Input, error) {
 	pre := p.Preprocessor()
-	fields := p.fields()
+	fields := fieldsOf(p.Schema())
 	text := strings.TrimSpace(string(line))
 	header := strings.FieldsFunc(text, func(r rune) bool { return strings.ContainsRune(",;\t\"", r) })
 	isString := strings.HasPrefix(text, `"`) && json.Valid(line)

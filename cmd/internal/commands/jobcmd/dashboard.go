@@ -14,6 +14,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/sweep"
 	"github.com/dptune/dpt/cmd/internal/web/dashboard"
 	"github.com/dptune/dpt/cmd/internal/web/httpserver"
+	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
 )
 
@@ -91,7 +92,7 @@ func connectDashboard(ctx context.Context, cmd *cli.Command, f *flags.Coordinato
 		return err
 	}
 
-	c, err := f.Connect(cmd)
+	c, err := f.Connect(cmd, client.Config{})
 	if err != nil {
 		return err
 	}

@@ -32,11 +32,7 @@ func newStatusSource(cmd *cli.Command, f *flags.Coordinator, cfg client.Config, 
 	if f.Dir != "" {
 		return func(ctx context.Context) (*rundir.Status, error) { return readDir(ctx, cmd, dirReader(cmd, f)) }, nil
 	}
-	if err := f.Check(cmd); err != nil {
-		return nil, err
-	}
-
-	c, err := f.Client(cfg)
+	c, err := f.Connect(cmd, cfg)
 	if err != nil {
 		return nil, err
 	}
@@ -159,10 +155,7 @@ func defaultJob(cmd *cli.Command, s *rundir.Status, latest bool) (*coordpb.Job, 
 func awaitJob(
 	ctx context.Context, cmd *cli.Command, f *flags.Coordinator, latest bool, logger *slog.Logger,
 ) (string, error) {
-	if err := f.Check(cmd); err != nil {
-		return "", err
-	}
-	c, err := f.Client(retryOutages(f, logger))
+	c, err := f.Connect(cmd, retryOutages(f, logger))
 	if err != nil {
 		return "", err
 	}

@@ -7,6 +7,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/flags/jobflags"
+	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
 )
 
@@ -48,7 +49,7 @@ func Submit() *cli.Command {
 		}
 		s := resolved.Settings
 
-		c, err := f.Connect(cmd)
+		c, err := f.Connect(cmd, client.Config{})
 		if err != nil {
 			return err
 		}

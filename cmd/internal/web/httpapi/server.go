@@ -17,6 +17,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/web/theme"
 	"github.com/dptune/dpt/internal/awake"
 	"github.com/dptune/dpt/internal/net/connlimit"
+	"github.com/dptune/dpt/internal/net/dial"
 	"github.com/dptune/dpt/internal/panics"
 	"github.com/dptune/dpt/model/pipeline"
 	"github.com/dptune/dpt/model/serving"
@@ -87,12 +88,7 @@ func Serve(l net.Listener, o Options) (*Server, error) {
 }
 
 // Addr returns the HOST:PORT for local clients.
-func (s *Server) Addr() string {
-	if tcp, ok := s.listener.Addr().(*net.TCPAddr); ok && tcp.IP.IsUnspecified() {
-		return fmt.Sprintf("127.0.0.1:%d", tcp.Port)
-	}
-	return s.listener.Addr().String()
-}
+func (s *Server) Addr() string { return dial.LocalAddr(s.listener.Addr()) }
 
 // URL returns the server's base URL.
 func (s *Server) URL() string {
