@@ -20,8 +20,3 @@ func (p *Pipeline) Pair(source, target string, maxSource, maxTarget int) (_ mode
 	err = cmp.Or(in.Err, err)
 	return model.Pair{Source: in.IDs, Target: out.IDs}, in.Truncated() || out.Truncated(), err
 }
-
-// Logits returns the vocabulary logits of each pair; see [model.Backbone.Logits].
-func (p *Pipeline) Logits(pairs []model.Pair) ([][]float32, error) {
-	return p.backbone.Logits(p.adapter.Weights(), pairs)
-}

@@ -51,9 +51,6 @@ func Between[T cmp.Ordered](low, high T) Check[T] {
 	}
 }
 
-// Fraction requires a value in [0, 1].
-func Fraction(v float64) error { return Between(0.0, 1.0)(v) }
-
 // NotEmpty rejects empty and blank strings.
 func NotEmpty(v string) error {
 	if strings.TrimSpace(v) == "" {

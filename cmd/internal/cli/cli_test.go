@@ -61,7 +61,7 @@ func (s *settings) command() *Command {
 	g.Int64(&s.steps, "steps", "steps to train", AtLeast(int64(0)))
 	g.Uint64(&s.seed, "seed", "seed of every draw")
 	g.Float(&s.lr, "lr", "peak learning rate", MoreThan(0.0))
-	g.Float(&s.warmup, "warmup", "warm-up `FRACTION`", Fraction)
+	g.Float(&s.warmup, "warmup", "warm-up `FRACTION`", Between(0.0, 1.0))
 	g = c.Group("Files")
 	g.String(&s.model, "model", "model `DIR`", ExistingDir).DefaultText("the embedded tiny model")
 	g.String(&s.data, "data", "`FILE` of pairs", ExistingFile)

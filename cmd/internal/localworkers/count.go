@@ -18,14 +18,11 @@ type Demand struct {
 	FineTunes    bool  // FineTunes is set if the job trains the backbone itself.
 }
 
-// MaxCount returns the number of workers that the cores allow, which is two threads for each.
-func (m Machine) MaxCount() int { return max(1, m.Cores/2) }
-
 // Count returns how many workers to start on the CPU. Each holds its own copy of the backbone, so a
 // worker without a micro-batch would only take memory and threads from the others.
 func (m Machine) Count(d Demand) int {
 	fit := m.Memory / 4 * 3 / d.workerMemory() // The rest is for the coordinator and the data.
-	useful := min(m.MaxCount(), d.MicroBatches)
+	useful := min(m.Cores/2, d.MicroBatches)   // Each worker gets at least two threads.
 	return int(max(1, min(int64(useful), fit)))
 }
 

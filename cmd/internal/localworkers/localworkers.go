@@ -64,7 +64,7 @@ func run(ctx context.Context, args, env []string, stderr io.Writer) error {
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	cmd.WaitDelay = stopGrace
 	if err := cmd.Run(); err != nil {
-		if line := output.line(); line != "" {
+		if line := string(output.last); line != "" {
 			err = fmt.Errorf("%w: %s", err, line)
 		}
 		return errorOf(cmd.ProcessState.ExitCode(), err)
@@ -99,8 +99,6 @@ func (l *lastLine) Write(p []byte) (int, error) {
 	}
 	return l.w.Write(p)
 }
-
-func (l *lastLine) line() string { return string(l.last) }
 
 // muted discards writes after ctx is done, to hide shutdown messages.
 type muted struct {

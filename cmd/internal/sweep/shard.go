@@ -20,14 +20,11 @@ func ParseShard(text string) (Shard, error) {
 	before, after, _ := strings.Cut(text, "/")
 	index, indexErr := strconv.Atoi(before)
 	count, countErr := strconv.Atoi(after)
-	s := Shard{Index: index, Count: count}
-	if indexErr == nil && countErr == nil && s.valid() {
-		return s, nil
+	if indexErr == nil && countErr == nil && 0 <= index && index < count {
+		return Shard{Index: index, Count: count}, nil
 	}
 	return Shard{}, fmt.Errorf("got shard %q, want I/N with I from 0 to N-1, such as 0/4", text)
 }
-
-func (s Shard) valid() bool { return 0 <= s.Index && s.Index < s.Count }
 
 var shardDirName = regexp.MustCompile(`^shard-[0-9]+-of-[0-9]+$`)
 

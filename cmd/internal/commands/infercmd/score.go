@@ -253,7 +253,7 @@ func (s *scorer) pass(pairs []model.Pair) error {
 		return nil
 	}
 
-	logits, err := s.Logits(pairs)
+	logits, err := s.Backbone().Logits(s.Adapter().Weights(), pairs)
 	if err != nil {
 		return err
 	}
