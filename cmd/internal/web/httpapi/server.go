@@ -1,7 +1,6 @@
 package httpapi
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -30,9 +29,9 @@ type Options struct {
 	Library      *Library
 	Batcher      *serving.Batcher
 	Preprocessor pipeline.Preprocessor
-	// MaxBody is the maximum request size in bytes. The default is 1 MiB.
+	// MaxBody is the maximum request size in bytes.
 	MaxBody int64
-	// Timeout limits the processing time of a request. The default is one minute.
+	// Timeout limits the processing time of a request.
 	Timeout time.Duration
 	// TLS enables HTTPS.
 	TLS *tls.Config
@@ -54,18 +53,13 @@ type Server struct {
 	failed   chan error
 }
 
-// Serve starts serving on l and returns immediately. Library, Batcher and Preprocessor.Tokenizer
-// are required; the other options have defaults.
+// Serve starts serving on l and returns immediately. All options are required except TLS,
+// AuthorizeCertificate and Tokens.
 func Serve(l net.Listener, o Options) (*Server, error) {
 	if o.Library == nil || o.Batcher == nil || o.Preprocessor.Tokenizer == nil {
 		return nil, errors.New("httpapi: Library, Batcher and Preprocessor.Tokenizer are required")
 	}
 
-	o.Preprocessor.MaxTarget = cmp.Or(o.Preprocessor.MaxTarget, pipeline.DefaultMaxTargetLength)
-	o.MaxBody = cmp.Or(o.MaxBody, 1<<20)
-	o.Timeout = cmp.Or(o.Timeout, time.Minute)
-	o.Metrics = cmp.Or(o.Metrics, NewMetrics())
-	o.Logger = cmp.Or(o.Logger, slog.Default())
 	s := &Server{Options: o, listener: l, failed: make(chan error, 1)}
 
 	h := s.handler()
