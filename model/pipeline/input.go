@@ -299,14 +299,14 @@ func abbreviate(value []byte) string {
 	return string(value)
 }
 
-// Text returns an input for raw text. It generates text unless the schema's adapter cannot. If the
+// text returns an input for raw text. It generates text unless the schema's adapter cannot. If the
 // chat template rejects the text, [Input.Check] reports that.
-func (p *Preprocessor) Text(schema *Schema, text string) *Input {
+func (p *Preprocessor) text(schema *Schema, text string) *Input {
 	return p.input(schema, schema.kind.Text(), dataset.Example{Source: text})
 }
 
 func (p *Preprocessor) checkedText(schema *Schema, text string) (*Input, error) {
-	in := p.Text(schema, text)
+	in := p.text(schema, text)
 	return in, in.err
 }
 

@@ -295,7 +295,7 @@ func (p *Pipeline) Schema() *Schema { return p.schema }
 func (p *Pipeline) Close() error { return p.backbone.Close() }
 
 // Text returns an input that passes text to the encoder without applying a template.
-func (p *Pipeline) Text(text string) *Input { return p.pre.Text(p.schema, text) }
+func (p *Pipeline) Text(text string) *Input { return p.pre.text(p.schema, text) }
 
 // Row returns an input that formats the fields with the task's template, as in training. It fails
 // if the pipeline has no task or a field is missing.
