@@ -226,7 +226,7 @@ func (s *sender) send(delta *coordpb.JobUpdate) error {
 		update.Steps = columnsOf(delta.Steps)
 	}
 	if len(delta.GetEvaluations()) > 0 {
-		update.Evaluations = s.view.points()
+		update.Evaluations = pointsOf(s.view.Evaluations, s.view.Job.GetBest())
 	}
 
 	if o := s.view.Other; o != nil && !s.view.otherSent {

@@ -51,3 +51,10 @@ func TestPageShowsNoStaleSpeed(t *testing.T) {
 	assert.Regexp(t, `Last step</dt><dd>42.?s<small>ago`, page)
 	assert.NotContains(t, page, `id="last-tokens"`)
 }
+
+func TestHeadingNamesPerLayerPrompts(t *testing.T) {
+	spec := []byte(`{"task":"rte","method":"dpt","prompt_layers":"all","model":"/models/t5-base"}`)
+	page := pageOf(t, &coordpb.JobUpdate{Job: &coordpb.Job{Id: "1", Name: "a", Status: "running", Spec: spec}})
+
+	assert.Contains(t, page, "rte · per-layer dpt · t5-base")
+}

@@ -24,7 +24,6 @@ var parts = []string{
 var functions = template.FuncMap{
 	"number":    number,
 	"exact":     func(v float64) string { return strconv.FormatFloat(v, 'g', -1, 64) },
-	"duration":  duration,
 	"bytes":     format.Bytes,
 	"seconds":   func(s float64) string { return duration(time.Duration(s * float64(time.Second))) },
 	"count":     format.Count[int],

@@ -260,9 +260,6 @@ func settingsOf(spec []byte) (list []setting) {
 	return list
 }
 
-// points returns the evaluations as chart points.
-func (v *view) points() []evaluation { return pointsOf(v.Evaluations, v.Job.GetBest()) }
-
 func pointsOf(list []*coordpb.JobEvaluation, best *coordpb.JobEvaluation) []evaluation {
 	points := make([]evaluation, len(list))
 	for i, e := range list {
@@ -305,8 +302,8 @@ func (v *view) Title() string {
 	switch {
 	case v.Job != nil && (v.NameOf(v.Job) != v.Job.Id || len(v.list.GetJobs()) > 1):
 		return v.NameOf(v.Job)
-	case v.setting("task") != "":
-		return v.setting("task") // A job outside a queue has no name.
+	case v.spec.Task != "":
+		return v.spec.Task // A job outside a queue has no name.
 	}
 	return "Dashboard"
 }
@@ -314,15 +311,15 @@ func (v *view) Title() string {
 // About summarizes the job's task, method and model.
 func (v *view) About() string {
 	var list []string
-	if task := v.setting("task"); task != "" && task != v.Title() && task != dataset.Custom {
+	if task := v.spec.Task; task != "" && task != v.Title() && task != dataset.Custom {
 		list = append(list, task)
 	}
-	if method := v.setting("method"); method != "" {
-		list = append(list, job.MethodLabel(method, v.setting("prompt_layers")))
+	if v.spec.Method != "" {
+		list = append(list, v.spec.MethodLabel())
 	}
 
 	if v.Job != nil && len(list) > 0 {
-		model, _, _ := strings.Cut(v.setting("model"), "@")
+		model, _, _ := strings.Cut(hub.NameOf(v.spec.Model), "@")
 		if model == "" {
 			model = "embedded toy T5"
 		}
@@ -330,15 +327,6 @@ func (v *view) About() string {
 	}
 
 	return strings.Join(list, " · ")
-}
-
-func (v *view) setting(name string) string {
-	for _, s := range v.Settings {
-		if s.Name == name {
-			return s.Value
-		}
-	}
-	return ""
 }
 
 // Status returns the job's current activity as one word.
@@ -360,16 +348,6 @@ func (v *view) Status() string {
 
 // Running reports whether the job is running.
 func (v *view) Running() bool { return v.StatusOf(v.Job) == "running" }
-
-// SinceStep is the time since the last step if its speed is stale, and otherwise 0.
-func (v *view) SinceStep() time.Duration {
-	return time.Duration(v.Job.GetSecondsSinceStep() * float64(time.Second))
-}
-
-// Left is the time that the job will take.
-func (v *view) Left() time.Duration {
-	return time.Duration(v.Job.GetSecondsLeft() * float64(time.Second))
-}
 
 // Queue reports whether the coordinator accepts submissions. Outside a queue, a job's name is its
 // ID.
