@@ -43,9 +43,10 @@ type Loader struct {
 	InspectRemote func(ctx context.Context, files job.Files) (job.Description, error)
 	// WarnUnused reports a choice that has no effect. By default, Logger receives a warning.
 	WarnUnused func(name, reason string)
-	// Continued holds the settings of the trained run that the request continues, or is nil. If both
-	// name the same initial adapter, its recorded description applies, because it may be gone.
-	Continued *job.Settings
+	// Continued, if set, returns the settings of the trained run that a request for the task continues,
+	// or nil. If both name the same initial adapter, its recorded description applies, because it may
+	// be gone.
+	Continued func(task string) *job.Settings
 }
 
 func (l Loader) logger() *slog.Logger { return cmp.Or(l.Logger, slog.New(slog.DiscardHandler)) }
@@ -56,13 +57,6 @@ func (l Loader) Load(ctx context.Context, request Request) (*Resolved, error) {
 	var inputs Inputs
 	var err error
 	request.Data = job.DataURL(request.Data)
-	if request.Init != "" {
-		inputs.Initial, err = l.initialAdapter(ctx, request.Init)
-		if err != nil {
-			return nil, err
-		}
-	}
-
 	if request.Columns == nil && request.Task == "" && dataset.IsDataFile(request.Data) {
 		names, err := dataset.Columns(request.Data, dataset.Dialect{})
 		if fault.IsIO(err) { // Otherwise inferTask rejects the empty columns.
@@ -71,14 +65,26 @@ func (l Loader) Load(ctx context.Context, request Request) (*Resolved, error) {
 		request.Columns = new(Columns)
 		request.Columns.Messages, request.Columns.Completion = dataset.ConversationColumns(names)
 	}
+
+	task := dataset.Custom
+	if request.Columns == nil {
+		if err := request.readTasks(); err != nil {
+			return nil, err
+		}
+		task = cmp.Or(request.Task, job.PaperSettings().Task)
+	}
+	if request.Init != "" {
+		inputs.Initial, err = l.initialAdapter(ctx, request.Init, task)
+		if err != nil {
+			return nil, err
+		}
+	}
 	if request.Columns != nil {
 		hasModel := request.Model != "" || inputs.Initial != nil && inputs.Initial.Model != ""
 		inputs.Task, err = l.inferTask(ctx, request, !hasModel)
-	} else {
-		err = request.readTasks()
-	}
-	if err != nil {
-		return nil, err
+		if err != nil {
+			return nil, err
+		}
 	}
 
 	model := firstThatApplies(modelCandidates(request, inputs.Task, inputs.Initial))
@@ -148,8 +154,11 @@ type ModelError struct {
 func (e *ModelError) Error() string { return e.Err.Error() }
 func (e *ModelError) Unwrap() error { return e.Err }
 
-func (l Loader) initialAdapter(ctx context.Context, name string) (*job.SavedAdapter, error) {
-	run := l.Continued
+func (l Loader) initialAdapter(ctx context.Context, name, task string) (*job.SavedAdapter, error) {
+	var run *job.Settings
+	if l.Continued != nil {
+		run = l.Continued(task)
+	}
 	if run != nil && run.InitialAdapter != nil && filepath.Clean(run.InitialAdapter.Name) == filepath.Clean(name) {
 		recorded := *run.InitialAdapter
 		recorded.Path = run.Init

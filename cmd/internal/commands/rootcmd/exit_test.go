@@ -91,9 +91,9 @@ func TestChangedInitialAdapterIsReported(t *testing.T) {
 	const warning = "the initial adapter has changed"
 	train := append([]string{"dpt", "train", "--steps", "1"}, tinyJob(t)...)
 	first := t.TempDir()
-	second := t.TempDir()
+	t.Chdir(t.TempDir()) // The second run has the default directory, which depends on its task.
 	logOfSecond := func() string {
-		p := startProgram(t, train, []string{"--init", first, "--out", second})
+		p := startProgram(t, train, []string{"--init", first})
 		require.Zero(t, p.wait(), &p.log)
 		return p.log.String()
 	}

@@ -2,6 +2,7 @@
 package traincmd
 
 import (
+	"cmp"
 	"context"
 	"runtime"
 	"time"
@@ -30,13 +31,12 @@ func build(bind binder) *cli.Command {
 			return err
 		}
 
-		out := cfg.Out
-		resolve := func() (*resolver.Resolved, error) {
-			if out != "" && !cfg.Overwrite && !o.dryRun {
-				jobFlags.Continued = trainedSettings(out)
+		if out := cfg.Out; !cfg.Overwrite && !o.dryRun {
+			jobFlags.Continued = func(task string) *job.Settings {
+				return trainedSettings(cmp.Or(out, defaultOut(task)))
 			}
-			return jobFlags.Resolve(ctx, log.Logger(std.Err), std.Err)
 		}
+		resolve := func() (*resolver.Resolved, error) { return jobFlags.Resolve(ctx, log.Logger(std.Err), std.Err) }
 		if o.dryRun {
 			return o.estimate(ctx, resolve, log, std)
 		}

@@ -99,10 +99,15 @@ func (o *options) awaitSettings(ctx context.Context, resolve resolveFunc, cfg *c
 
 	resolved, err := resolve()
 	if err == nil && cfg.Out == "" {
-		cfg.Out = filepath.Join("runs", strings.ReplaceAll(strings.ToLower(resolved.Task), ",", "+"))
+		cfg.Out = defaultOut(resolved.Task)
 		cfg.Flags["out"] = cfg.Out
 	}
 	return err
+}
+
+// defaultOut returns the output directory of a job on the comma-separated tasks.
+func defaultOut(tasks string) string {
+	return filepath.Join("runs", strings.ReplaceAll(strings.ToLower(tasks), ",", "+"))
 }
 
 // estimate implements --dry-run.

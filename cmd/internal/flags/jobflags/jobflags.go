@@ -22,7 +22,7 @@ import (
 // Flags holds the flags that are bound to a request for a job.
 type Flags struct {
 	// Continued is passed to [resolver.Loader].
-	Continued *job.Settings
+	Continued func(task string) *job.Settings
 
 	// InspectRemote, if set, describes the files that are unavailable on this machine.
 	InspectRemote func(context.Context, job.Files) (job.Description, error)
