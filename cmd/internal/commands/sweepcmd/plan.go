@@ -80,6 +80,11 @@ func (f *sweeper) onlyClusterHasFiles(s job.Settings) bool {
 	return f.isRemote() && (hub.IsName(s.Model) || hub.IsDataURL(s.Data) || s.CheckFiles(nil) != nil)
 }
 
+func (f *sweeper) warnOfUncheckedFiles() {
+	f.jobLogger.Warn("reusing existing jobs of the queue without checking their files; if the model or the "+
+		"data has changed since, use an --out with another base name", "prefix", sweep.JobPrefix(f.out))
+}
+
 // diffSpec describes how a stored spec differs from the job that s would train now, or returns "".
 func (f *sweeper) diffSpec(ctx context.Context, stored []byte, s job.Settings) (string, error) {
 	reload := func(s job.Settings, logger *slog.Logger) (*job.Job, error) { return job.Reload(s, nil, logger) }
@@ -102,6 +107,7 @@ func (f *sweeper) checkReusable(ctx context.Context, r *run) error {
 		if had != nil && (had.Data != s.Data || had.ValData != s.ValData || had.Init != s.Init) {
 			return fault.Permanent(fmt.Errorf("%s was trained on other paths; %s", r.dir, changedRemedy))
 		}
+		f.warnOfUncheckedFiles()
 		return nil
 	}
 

@@ -94,8 +94,7 @@ func (q *queue) canReuse(ctx context.Context, j *coordpb.Job, r *run) (bool, err
 	case len(j.Spec) == 0: // It has not read them yet.
 		return true, nil
 	case q.onlyClusterHasFiles(r.settings):
-		q.jobLogger.Warn("reusing existing jobs of the queue without checking their files; if the model or the "+
-			"data has changed since, use an --out with another base name", "prefix", sweep.JobPrefix(q.out))
+		q.warnOfUncheckedFiles()
 		return true, nil
 	}
 	diff, err := q.diffSpec(ctx, j.Spec, r.settings)

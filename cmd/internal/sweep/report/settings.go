@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"math"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -44,6 +45,7 @@ func settingsOf(r *run) settings {
 	s["init"] = chosen.Init
 	s["init_text"] = chosen.InitText
 	if initial := chosen.InitialAdapter; initial != nil {
+		s["init"] = filepath.Clean(initial.Name) // The absolute path changes if the project moves.
 		s["init_adapter_digest"] = fmt.Sprintf("%.12s", initial.Digest)
 	}
 	s["numerics"] = r.Numerics
