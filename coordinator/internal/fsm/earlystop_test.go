@@ -121,6 +121,7 @@ func TestCanceledExtensionLeavesTheJobFinished(t *testing.T) {
 	require.Len(t, m.Ended(), 1)
 	assert.Equal(t, "id-job", m.Ended()[0].ID)
 	assert.Equal(t, Finished, m.Ended()[0].Status)
+	assert.Contains(t, m.Ended()[0].Reason, "the extension was canceled")
 
 	m = restored(t, m)
 	mustApply(t, m, resume)

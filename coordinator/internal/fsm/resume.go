@@ -67,6 +67,9 @@ func resumeJob(m *Machine, e *fsmpb.JobResumed) error {
 // notResumed returns an ended job after an attempt to resume it was canceled or, with a reason,
 // refused. Its outputs are still those of its former ID and status.
 func notResumed(ended Summary, reason string) *Summary {
+	if reason == "" && ended.Status == Finished {
+		reason = "the extension was canceled" // Otherwise a client that waits for it would see a success.
+	}
 	if reason != "" {
 		ended.Reason = "it could not be resumed: " + reason
 	}
