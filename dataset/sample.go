@@ -2,6 +2,7 @@ package dataset
 
 import (
 	"cmp"
+	"maps"
 	"math"
 	"slices"
 
@@ -15,8 +16,8 @@ const SamplePerClass = 10
 // their indices in s.Eval. If n is not positive, it returns all examples.
 //
 // The sample is stratified: it follows the frequencies of the classes, and also has an example of each
-// rare one, without which a model that never predicts it would have a perfect score. It forgoes that
-// if those examples would exceed a tenth of it, because they would then distort every score.
+// rare one, without which a model that never predicts it would have a perfect score. Rare classes get
+// that guarantee for only a tenth of the sample, because more would distort every score.
 //
 // Examples that are scored together stay together, which may add some: a MultiRC question keeps its
 // answers, and the rows with one input count as one.
@@ -65,25 +66,27 @@ func (s *Split) stratifiedOrder(inputs [][]int, n int) []int {
 		}
 	}
 
-	rare := 0
-	for _, size := range sizes {
-		if int(size)*n < len(inputs) {
-			rare++
-		}
+	// Each class has its own offset. With a common one, all small classes would be rounded alike.
+	positionOf := func(class int, rank float64) float64 {
+		_, offset := math.Modf(float64(float64(class+2) * math.Phi))
+		return (rank + offset) / sizes[class]
 	}
-	hasEveryClass := rare*SamplePerClass <= n
+
+	// The guarantee goes to the rare classes that would come first anyway, so it changes the least.
+	isCommon := func(class int) bool { return int(sizes[class])*n >= len(inputs) }
+	rare := slices.DeleteFunc(slices.Sorted(maps.Keys(sizes)), isCommon)
+	slices.SortStableFunc(rare, func(a, b int) int { return cmp.Compare(positionOf(a, 0), positionOf(b, 0)) })
+	optional := rare[min(len(rare), max(0, n/SamplePerClass)):]
 
 	order := prng.New("dpt/dataset/sample/v1", 0).Perm(len(inputs))
 	seen := map[int]float64{}
 	position := slices.Repeat([]float64{1}, len(inputs))
 	for _, i := range order {
 		for _, class := range classes[i] {
-			// Each class has its own offset. With a common one, all small classes would be rounded alike.
-			_, offset := math.Modf(float64(float64(class+2) * math.Phi))
-			if hasEveryClass && seen[class] == 0 {
-				offset = 0
+			position[i] = min(position[i], positionOf(class, seen[class]))
+			if seen[class] == 0 && !slices.Contains(optional, class) {
+				position[i] = 0
 			}
-			position[i] = min(position[i], (seen[class]+offset)/sizes[class])
 			seen[class]++
 		}
 	}

@@ -29,20 +29,23 @@ func TestSampleIsStratified(t *testing.T) {
 	}
 }
 
-func TestManyRareClassesDoNotFillASample(t *testing.T) {
-	rows := "x,y\n" + strings.Repeat("text,common\n", 800)
-	labels := `labels = ["common"`
-	for class := range 50 {
-		rows += strings.Repeat(fmt.Sprintf("text,rare%d\n", class), 4)
-		labels += fmt.Sprintf(`, "rare%d"`, class)
-	}
-	split, err := loadFile(t, freeTextConfig+labels+"]", "val.csv", rows)
-	require.NoError(t, err)
+// Fifty rare classes get their share of a sample, or a tenth of it if that is more.
+func TestSampleOfManyRareClasses(t *testing.T) {
+	for common, want := range map[int]float64{200: 80, 10_000: 90} {
+		rows := "x,y\n" + strings.Repeat("text,common\n", common)
+		labels := `labels = ["common"`
+		for class := range 50 {
+			rows += fmt.Sprintf("text,rare%d\n", class)
+			labels += fmt.Sprintf(`, "rare%d"`, class)
+		}
+		split, err := loadFile(t, freeTextConfig+labels+"]", "val.csv", rows)
+		require.NoError(t, err)
 
-	sample, _ := split.Sample(100)
-	majority, err := sample.Baseline()
-	require.NoError(t, err)
-	assert.InDelta(t, 80, majority.Metrics[0].Value, 2)
+		sample, _ := split.Sample(100)
+		majority, err := sample.Baseline()
+		require.NoError(t, err)
+		assert.InDelta(t, want, majority.Metrics[0].Value, 2, "%d common examples", common)
+	}
 }
 
 func TestSampleKeepsAllReferences(t *testing.T) {
