@@ -282,11 +282,6 @@ func (f *exportFlags) exportModel(saved adapter.File, logger *slog.Logger) error
 	if err != nil {
 		return err
 	}
-	trainedOn := saved.Metadata["model_digest"]
-	if trainedOn != "" && trainedOn != fmt.Sprintf("%x", digest) {
-		return fmt.Errorf("adapter %s was trained on another model than %s; pass its model with --model",
-			f.adapter, hub.NameOf(m.Name()))
-	}
 
 	base := adapter.Model{Base: model.Describe(arch, m).Base, Name: hub.NameOf(m.Name()), Digest: digest}
 	if err := saved.Check(base, logger); err != nil {
