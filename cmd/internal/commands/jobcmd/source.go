@@ -107,9 +107,10 @@ func followFiles(
 }
 
 // isRun reports whether dir is the output directory of a single job, and not that of a queue's job.
+// A malformed job.json counts, so that the command reports it instead of looking for a queue.
 func isRun(dir string) bool {
-	f, _ := outputs.ReadJobFile(dir)
-	return f != nil && f.Request != nil
+	f, err := outputs.ReadJobFile(dir)
+	return fault.IsPermanent(err) || f != nil && f.Request != nil
 }
 
 // holdsRuns reports whether dir is the output directory of a job, a sweep or a queue, or the parent

@@ -119,6 +119,10 @@ func TestDirectoryWithoutASlash(t *testing.T) {
 	assert.Contains(t, cmdtest.MustRun(t, nil, "status", "table"), "0 of 3 runs finished")
 	assert.False(t, holdsRuns("fetched"), "the files of a queue's job")
 	assert.False(t, holdsRuns("empty"))
+
+	cmdtest.WriteFile(t, "fetched", "job.json", "{")
+	_, _, log := cmdtest.Run(t, nil, "status", "fetched")
+	assert.Contains(t, log, "does not describe a run")
 }
 
 // With --out, commands query the coordinator that writes to the directory.

@@ -233,6 +233,11 @@ func (f *workerFlags) run(
 		return err
 	}
 
+	// A queue's worker may not load the model for hours. This is no error, because it may yet be mounted.
+	if err := cli.ExistingDir(modelDir); modelDir != "" && err != nil {
+		logger.Warn("--model cannot be read; correct it before a job starts", "model", modelDir, "reason", err)
+	}
+
 	return worker.Run(ctx, worker.Config{
 		Coordinators: f.coord, Endpoints: f.endpoints, ID: cmp.Or(f.id, newID()),
 		Listener: listener, Advertise: advertise, Model: modelDir, WaitTimeout: f.waitTimeout,
