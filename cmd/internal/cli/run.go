@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"os"
 	"os/signal"
 	"runtime/debug"
@@ -69,6 +70,7 @@ func (e *Interrupted) Error() string { return fmt.Sprintf("stopped by signal: %v
 // Main runs root on the standard streams and exits. It handles signals like [WithSignals].
 func Main(root *Command, args []string) {
 	crashWithSignal()
+	slog.SetDefault(DefaultLog().Logger(protect(os.Stderr))) // It serves the libraries that get no logger.
 	target, _ := root.find(args)
 	ctx, stop := WithSignals(context.Background(), target.Name, os.Stderr, target.shutdownLimit)
 	code := Run(ctx, root, args, IO{In: os.Stdin, Out: protect(os.Stdout), Err: protect(os.Stderr)})
