@@ -20,6 +20,7 @@ import (
 	"github.com/gofrs/flock"
 
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/cpu"
 
 	"github.com/dptune/dpt/model/engine/cuda/emulated/ptx"
 	"github.com/dptune/dpt/model/engine/cuda/kernels"
@@ -104,6 +105,9 @@ func newBuilder() (*builder, error) {
 	}
 	if runtime.GOARCH == "amd64" && !slices.Contains(flags, "-mavx2") {
 		flags = append(flags, "-mavx2", "-mfma")
+		if cpu.X86.HasAVX512VL { // A warp's register then takes two vectors, and addresses vectorize too.
+			flags = append(flags, "-march=skylake-avx512", "-mprefer-vector-width=512")
+		}
 	}
 
 	b.common = fmt.Append(version, compiler(), flags)

@@ -57,15 +57,18 @@ template void resolve<Param>(Warp &, const Instruction &, const int *, u32, cons
 
 void pack(Warp &w, const Instruction &in) {
 	const u32 *low = w.reg(in.operands[1]), *high = w.reg(in.operands[2]);
-	EACH_ACTIVE_LANE w.reg<u64>(in.operands[0])[lane] = u64(high[lane]) << 32 | low[lane];
+	u64 pairs[32];
+	EACH_LANE pairs[lane] = u64(high[lane]) << 32 | low[lane];
+	w.put(in.operands[0], pairs);
 }
 
 void unpack(Warp &w, const Instruction &in) {
-	EACH_ACTIVE_LANE {
-		u64 pair = w.reg<u64>(in.operands[2])[lane];
-		w.reg(in.operands[0])[lane] = pair;
-		w.reg(in.operands[1])[lane] = pair >> 32;
-	}
+	const u64 *pairs = w.reg<u64>(in.operands[2]);
+	u32 low[32], high[32];
+	EACH_LANE low[lane] = pairs[lane];
+	EACH_LANE high[lane] = pairs[lane] >> 32;
+	w.put(in.operands[0], low);
+	w.put(in.operands[1], high);
 }
 
 // The operands of copy_async are two addresses, the size, and the number of bytes to read. The
@@ -125,13 +128,14 @@ void vote_any(Warp &w, const Instruction &in) {
 // the segment mask with the clamp, and the member mask.
 void butterfly(Warp &w, const Instruction &in) {
 	check_members(w, in, in.operands[5]);
-	u32 result[32], in_range[32];
+	u32 result[32], source[32], in_range[32];
 	EACH_LANE {
 		u32 control = w.reg(in.operands[4])[lane], segment = control >> 8 & 31;
 		u32 peer = lane ^ (w.reg(in.operands[3])[lane] & 31);
 		in_range[lane] = peer <= ((lane & segment) | (control & 31 & ~segment));
-		result[lane] = w.reg(in.operands[2])[in_range[lane] ? peer : lane];
+		source[lane] = in_range[lane] ? peer : lane;
 	}
+	EACH_LANE result[lane] = w.reg(in.operands[2])[source[lane]]; // This would keep the loop above scalar.
 	w.put(in.operands[0], result);
 	w.put(in.operands[1], in_range);
 }

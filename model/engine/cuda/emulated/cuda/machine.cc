@@ -65,6 +65,10 @@ const Instruction *run_path(Warp &w, const Instruction *code, int pc, int join) 
 		} else if (in.form.kind == Branch) {
 			u32 taken = lanes_taking(w, in);
 			if (!taken) continue;
+			if (taken == w.mask && w.paths.empty()) { // No other lanes could go first.
+				pc = in.operands[0] - 1;
+				continue;
+			}
 			suspend(w, in.operands[0], taken);
 			suspend(w, pc + 1, w.mask & ~taken);
 			return nullptr;
