@@ -183,8 +183,20 @@ func (g *Group) Names() []string {
 func (g *Group) add(name string) *Flag {
 	f := &Flag{cmd: g.cmd, flag: g.cmd.set.Lookup(name)}
 	g.flags = append(g.flags, f)
-	_ = g.cmd.cobra.RegisterFlagCompletionFunc(name, f.complete) // This cannot fail for a new flag.
 	return f
+}
+
+// registerCompletions lets cobra complete the values of all flags in the tree. Cobra keeps them in a
+// global map, after which neither a command nor the job that it has run can be garbage collected.
+func (c *Command) registerCompletions() {
+	for _, g := range c.groups {
+		for _, f := range g.flags {
+			_ = c.cobra.RegisterFlagCompletionFunc(f.flag.Name, f.complete) // It fails only if it is repeated.
+		}
+	}
+	for _, child := range c.children {
+		child.registerCompletions()
+	}
 }
 
 func (f *Flag) complete(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {

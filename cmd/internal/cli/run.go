@@ -13,6 +13,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"github.com/dptune/dpt/internal/awake"
 	"github.com/dptune/dpt/internal/fault"
 )
@@ -141,6 +143,10 @@ func Run(ctx context.Context, root *Command, args []string, std IO) int {
 	target.rawArgs = rest
 	if target.DynamicFlags != nil {
 		target.dynamicErr = target.DynamicFlags(rest)
+	}
+
+	if len(args) > 0 && (args[0] == cobra.ShellCompRequestCmd || args[0] == cobra.ShellCompNoDescRequestCmd) {
+		root.registerCompletions()
 	}
 
 	cc := root.Cobra()
