@@ -26,9 +26,12 @@ func (s *Split) rowsByInput() (groups [][]int) {
 	return groups
 }
 
+// Scored returns the number of examples that the metrics cover, in which merged rows count as one.
+func (s *Split) Scored() int { return len(s.rowsByInput()) }
+
 // MergedRows counts the rows that repeat an input of free text, and so only add a reference to the
 // metrics.
-func (s *Split) MergedRows() int { return len(s.Eval) - len(s.rowsByInput()) }
+func (s *Split) MergedRows() int { return len(s.Eval) - s.Scored() }
 
 // mergeReferences returns a split with one example per input, which has the references of all its
 // rows, and the predictions for those examples.

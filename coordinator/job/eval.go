@@ -159,7 +159,7 @@ func (j *Job) loadEvalSet(tmpl dataset.Template, instruction string, head bool, 
 // sample returns a fixed subset with about n examples per task. It returns s if n is 0 or no task has
 // more.
 func (s *EvalSet) sample(n int) *EvalSet {
-	hasMore := func(split *dataset.Split) bool { return len(split.Eval)-split.MergedRows() > n }
+	hasMore := func(split *dataset.Split) bool { return split.Scored() > n }
 	if n == 0 || !slices.ContainsFunc(s.Splits, hasMore) {
 		return s
 	}

@@ -110,7 +110,7 @@ func (l *loader) planEvaluations() evalPlan {
 		count: int(min(s.EvalCount, l.Spec.Steps)),
 	}
 	for _, split := range l.Eval.Splits {
-		demand.examples = max(demand.examples, len(split.Eval)-split.MergedRows())
+		demand.examples = max(demand.examples, split.Scored())
 		demand.smallest = max(demand.smallest, dataset.SamplePerClass*len(split.Task.LabelNames()))
 	}
 

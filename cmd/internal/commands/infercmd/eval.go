@@ -269,7 +269,7 @@ func reportTable(result pipeline.Evaluation, split evalSplit, report *dataset.Re
 	if split.sampled {
 		extent = "a sample of"
 	}
-	fmt.Fprintf(table, "Scores on %s %s of %s:\n", extent, format.Count(len(split.Eval), "example"), split.title)
+	fmt.Fprintf(table, "Scores on %s %s of %s:\n", extent, format.Count(split.Scored(), "example"), split.title)
 	for i, m := range result.Metrics {
 		trivial := split.baseline.Metrics[i].Value
 		fmt.Fprintf(table, "  %s\t%6.2f\t(%s: %.2f)\n", m.Name, m.Value, split.baseline.Name, trivial)
@@ -326,7 +326,7 @@ func reportLine(result pipeline.Evaluation, split evalSplit, report *dataset.Rep
 		Sampled   bool              `json:"sampled,omitempty"`
 		*dataset.Report
 	}{
-		loss, split.baseline, split.Task.Name(), split.Name, string(split.Template), len(split.Eval), result.Truncated,
+		loss, split.baseline, split.Task.Name(), split.Name, string(split.Template), split.Scored(), result.Truncated,
 		result.AtLimit, split.MergedRows(), unseen, split.Skipped.Unlabeled, split.overlap, split.sampled, report,
 	})
 	if err != nil { // JSON has no NaN

@@ -86,6 +86,14 @@ func TestEvalSeveralTasks(t *testing.T) {
 	assert.Equal(t, "copa copa cb cb", strings.Join(tasks, " "))
 }
 
+func TestEvalCountsTheReferencesOfAnInputAsOneExample(t *testing.T) {
+	rows := cmdtest.WriteFile(t, t.TempDir(), "rows.csv", "question,answer\na,one\na,two\nb,three\n")
+	out := cmdtest.MustRun(t, nil, "eval", "--data", rows, "--text-column", "question", "--target-column", "answer",
+		"--max-target-length", "2")
+	assert.Contains(t, out, `"examples":2,`)
+	assert.Contains(t, out, `"merged_rows":1`)
+}
+
 func TestEvalRefusesUnlabeled(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, os.Mkdir(filepath.Join(dir, "RTE"), 0o700))
