@@ -149,7 +149,7 @@ func (file File) Check(m Model, logger *slog.Logger) error {
 
 	trained := file.Metadata["model_digest"]
 	c := file.config
-	if trained != "" && !m.hasDigest(trained) {
+	if trained != "" && !m.HasDigest(trained) {
 		return fmt.Errorf("it was trained on another model than %s; load %s",
 			m.Name, cmp.Or(file.Metadata["base_model"], "the model with digest "+trained))
 	}
@@ -296,9 +296,9 @@ func (o Options) WithLoRAOf(l *LoRA, base Base, decoder bool) Options {
 	return o
 }
 
-// hasDigest reports whether an adapter's hexadecimal digest is the model's. Before version 0.7, it
+// HasDigest reports whether an adapter's hexadecimal digest is the model's. Before version 0.7, it
 // covered only the architecture and the weights.
-func (m Model) hasDigest(recorded string) bool {
+func (m Model) HasDigest(recorded string) bool {
 	digest, err := hex.DecodeString(recorded)
 	if err != nil || len(digest) != len(m.Digest) {
 		return false
