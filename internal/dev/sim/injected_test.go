@@ -33,7 +33,7 @@ func TestInjectedBugs(t *testing.T) {
 		{injected.KeepStaleState, 12},
 		{injected.ApplyStepTwice, 5},
 		{injected.DiscardFinish, 1000},
-		{injected.KeepEndedTerm, 880},
+		{injected.KeepEndedTerm, 70},
 	} {
 		bug := string(test.bug)
 		t.Run(bug, func(t *testing.T) {
