@@ -189,7 +189,7 @@ func TestGPUAllocationFailuresInFineTuning(t *testing.T) {
 
 	// Each failure opens a new engine, whose self-test and cuBLASLt trials would take most of the time.
 	b.opt.architecture = nil
-	t.Setenv("DPT_LIBCUBLASLT", "none")
+	t.Setenv(noCublasLt.Name, noCublasLt.Value)
 	sweepAllocations(t, b, undisturbed, func(seed int) func(*Backbone) (any, error) {
 		weights := nn.RandomTensor(uint64(seed), "weights", []int{b.Weights()}, 0, 0.1)
 		loaded, err := b.train(make([]float32, len(weights)))
@@ -207,7 +207,7 @@ func TestGPUAllocationFailuresInFineTuning(t *testing.T) {
 }
 
 func TestGPUPassesFollowFreeMemory(t *testing.T) {
-	emulated.Use(t, emulated.Setting{Name: emulated.Memory, Value: fmt.Sprint(1 << 30)})
+	emulated.Use(t, emulated.Setting{Name: emulated.Memory, Value: fmt.Sprint(1 << 30)}, noCublasLt)
 	var log strings.Builder
 	b := openWith(t, goldenDir, Options{Device: GPU(0), Logger: slog.New(slog.NewTextHandler(&log, nil))})
 	w := soft(randomPrompt(5, b.Dim()))

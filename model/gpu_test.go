@@ -15,6 +15,10 @@ import (
 	"github.com/dptune/dpt/model/engine/cuda/emulated"
 )
 
+// noCublasLt is for tests that do not concern matmuls. The trials of cuBLASLt's algorithms take most of
+// the time in which the emulator opens a model.
+var noCublasLt = emulated.Setting{Name: "DPT_LIBCUBLASLT", Value: "none"}
+
 // On a GPU, micro-batch results are independent of how they are grouped into passes.
 func TestGPUDeterminism(t *testing.T) {
 	emulated.Use(t)
@@ -58,7 +62,7 @@ const gpuShort = 32 + 7
 
 // TestGPUOrCPU checks device selection, and that auto reports its reason.
 func TestGPUOrCPU(t *testing.T) {
-	emulated.Use(t, emulated.Setting{Name: emulated.Devices, Value: "1"})
+	emulated.Use(t, emulated.Setting{Name: emulated.Devices, Value: "1"}, noCublasLt)
 	for _, c := range []struct {
 		opt  Options
 		want string // prefix of the engine name, or substring of the error
@@ -169,7 +173,7 @@ func TestGPUSelfTestDetectsFaults(t *testing.T) {
 		{f32, "argmax", "Argmax"},
 	} {
 		t.Run(c.kernel, func(t *testing.T) {
-			emulated.Use(t, emulated.Setting{Name: emulated.DisabledKernel, Value: c.kernel})
+			emulated.Use(t, emulated.Setting{Name: emulated.DisabledKernel, Value: c.kernel}, noCublasLt)
 			_, err := Open(goldenDir, Options{Device: GPU(0), DType: c.dtype})
 			require.ErrorAs(t, err, new(*EngineError))
 			assert.ErrorContains(t, err, " "+c.op)
