@@ -1,15 +1,16 @@
 """Measures the steps and the CPU time in which four settings reach one score, on two tasks.
 
-    time_to_accuracy.py DPT DATA WORK [TASK...]
+    time_to_accuracy.py DPT DATA WORK
 
 The arguments are those of experiments.py. Each run appends a line to time_to_accuracy.jsonl, and
 runs that are already there are skipped. After Ctrl+C, a run of dpt resumes from its last step, and
-one of PEFT starts over. All runs take several CPU hours, and then the script prints a table.
+one of PEFT starts over. All runs take about 90 CPU minutes, and then the script updates the table in
+docs/results/defaults.
 
-The holdout's loss chooses each setting's rate. Ever longer runs at that rate follow until one
-reaches the task's score. Each is a run of its own, because the rate decays to zero at its end. The
-time covers loading the model and training on one thread. "dpt eval" scores both systems, and is not
-timed.
+The holdout's loss chooses each setting's rate. Shorter or longer runs at that rate then find the
+fewest steps that reach the task's score. Each is a run of its own, because the rate decays to zero
+at its end. The time covers loading the model and training on one thread. "dpt eval" scores both
+systems, and is not timed.
 
 Smaller prompts help on a slow link only if their steps are faster by more than the ratio of the
 steps in the table; bench/cluster.py measures the time of a step.
@@ -27,6 +28,7 @@ import peft
 import torch
 import transformers
 
+import sections
 from bench import peer
 from parity import reference
 from results import experiments
@@ -43,9 +45,10 @@ SETTINGS = {
     "dpt, LoRA": (LORA, 0.003),
     "PEFT, LoRA": (PEFT + LORA, 0.003),
 }
-TARGETS = {"banking77_holdout": 60, "disfl_sample": 55}  # These are exact matches in percent.
-SEARCH_STEPS = 200
-LENGTHS = [50, 70, 100, 140, 200, 280, 400, 560, 800, 1130, 1600]
+TARGETS = {"trec": 85, "banking77_holdout": 40}  # These are exact matches in percent.
+TITLES = {"trec": "TREC", "banking77_holdout": "Banking77"}
+SEARCH_STEPS = 100
+LENGTHS = [25, 35, 50, 70, 100, 140, 200, 280, 400, 560]
 
 
 def train_peft(batches, rate, out):
@@ -100,24 +103,32 @@ def measure(run, data, setting):
     """Returns the row of the shortest run that reaches the task's score, or else of the longest."""
     method, first_rate = SETTINGS[setting]
 
-    def run_with(steps, rate):
+    def run_with(steps, rate, method=method):
         job = f"--model {MODEL} {experiments.SHORT_TASKS[data]} --eval-every -1 --steps {steps} --lr {rate}"
         return run(data, f"{method} {job}".strip())
 
-    rate = experiments.best_rate(experiments.search(lambda rate: run_with(SEARCH_STEPS, rate), first_rate))
-    for steps in LENGTHS:
-        result = run_with(steps, rate)
-        score = result["evaluations"][-1]["exact_match"]
-        if score >= TARGETS[data]:
-            break
-    return [data, TARGETS[data], setting, rate, steps, f"{score:.1f}", result["cpu_seconds"]]
+    # Both LoRAs train the same job, so they share one search.
+    searched = experiments.search(lambda rate: run_with(SEARCH_STEPS, rate, method.removeprefix(PEFT)), first_rate)
+    rate = experiments.best_rate(searched)
+
+    def score(steps):
+        return run_with(steps, rate)["evaluations"][-1]["exact_match"]
+
+    index = LENGTHS.index(SEARCH_STEPS)
+    while index > 0 and score(LENGTHS[index]) >= TARGETS[data]:
+        index -= 1
+    while index < len(LENGTHS) - 1 and score(LENGTHS[index]) < TARGETS[data]:
+        index += 1
+
+    steps = LENGTHS[index]
+    seconds = run_with(steps, rate)["cpu_seconds"]
+    return [TITLES[data], TARGETS[data], setting, rate, steps, f"{score(steps):.1f}", seconds]
 
 
 def main():
     parser = argparse.ArgumentParser(usage=__doc__)
     for name in "dpt", "data", "work":
         parser.add_argument(name, type=lambda path: Path(path).absolute())
-    parser.add_argument("tasks", nargs="*", help=f"run only these of {', '.join(TARGETS)}")
     parser.add_argument("--results", type=Path, default=experiments.RESULTS.with_name("time_to_accuracy.jsonl"),
                         help="read and append results here")
     parser.add_argument("--limit", type=int, help="stop after this many runs")
@@ -125,10 +136,9 @@ def main():
 
     peer.configure_pytorch(threads=1)
     runner = Runner(options)
-    rows = [measure(runner, data, setting) for data in options.tasks or TARGETS for setting in SETTINGS]
+    rows = [measure(runner, data, setting) for data in TARGETS for setting in SETTINGS]
     header = ["Holdout", "Score to reach", "Setting", "Rate", "Steps", "Exact match", "CPU seconds"]
-    for row in header, ["---"] * len(header), *rows:
-        print("| " + " | ".join(map(str, row)) + " |")
+    sections.write_result("time-to-accuracy", header, rows)
 
 
 if __name__ == "__main__":
