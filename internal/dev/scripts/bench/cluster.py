@@ -348,6 +348,29 @@ def measure_start(args, workers, uplink_mbit):
             "start_s": round(first_pass - began, 1)}
 
 
+def measure_join(args, uplink_mbit):
+    """Measures 16 steps of a job on eight workers, and 16 more while eight others download the model."""
+    workers, warmup, steps = 8, 8, 16
+    replica = Link(down_mbit=LAN.down_mbit, up_mbit=int(uplink_mbit))
+    with Cluster([replica] * REPLICAS + [dataclasses.replace(WAN, delay_ms=0)] * 2 * workers) as cluster:
+        cluster.start_replicas([*rte_job(args, "dpt"), f"--nodes={workers}"])
+        for rank in range(workers):
+            cluster.start_worker(rank, model_dir(MODEL), micro_batch_ms=500)
+        *_, before = cluster.follow(warmup + steps)
+
+        for rank in range(workers, 2 * workers):
+            cluster.start_worker(rank, model_dir(MODEL), flags=[f"-bench.cache={cluster.dir}/cache{rank}"])
+        *_, during = cluster.follow(2 * (warmup + steps))
+        downloaded = sum(file.stat().st_size for file in cluster.dir.glob("cache*/**/*"))
+
+    def step_ms(records):
+        return round(1000 * statistics.mean(r["seconds"] for r in records[-steps:]))
+
+    return {"version": version(), "uplink_mbit": int(uplink_mbit), "before_ms": step_ms(before),
+            "during_ms": step_ms(during), "new_generations": during[-1]["generation"] - before[-1]["generation"],
+            "download_mbit": round(8e-6 * downloaded / (during[-1]["time"] - before[-1]["time"]), 1)}
+
+
 def serial_delays(args, task, steps, evaluations, tokens_evaluated):
     """Returns the sums of a job's delays, which a single worker would need at least."""
     def seconds(method, passes, tokens):
@@ -469,6 +492,7 @@ BENCHMARKS = {
     "calibration": (calibrate, "dpt|lora|evaluation"),
     "job": (measure_job, "TASK:WORKERS"),
     "start": (measure_start, "WORKERS:COORDINATOR_MBIT"),
+    "join": (measure_join, "COORDINATOR_MBIT"),
     "cpu": (measure_cpu, "dpt|per-layer|lora"),
     "shape": (measure_shape, "MODEL"),
     "scaling": (measure_scaling, f"headline, or dpt|per-layer|slow-link|lora:{'|'.join(NETWORKS)}:WORKERS:"

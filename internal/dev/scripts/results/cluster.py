@@ -150,8 +150,11 @@ def write_jobs():
 
 
 def write_cpu():
-    sections.write_table("cpu", ["Method", "Version", "CPU time per worker and step, ms"], [
-        [METHODS[run["method"]], run["version"], f"{run['step_ms']:.0f}"] for run in read("cpu")])
+    times = collections.defaultdict(list)
+    for run in read("cpu"):
+        times[METHODS[run["method"]], run["version"]].append(f"{run['step_ms']:.0f}")
+    sections.write_table("cpu", ["Method", "Version", "CPU time per worker and step in each run, ms"],
+                         [[*cell, ", ".join(runs)] for cell, runs in times.items()])
 
 
 def write_calibration():
