@@ -125,10 +125,14 @@ func TestReplicasWithOtherSecrets(t *testing.T) {
 	defer stop()
 
 	var others, wrong testutil.Output
-	running.Go(func() { replica(ctx, "a", testSecret, &others) })
-	running.Go(func() { replica(ctx, "b", testSecret, &others) })
+	for _, id := range []string{"a", "b"} {
+		running.Go(func() {
+			defer stop() // If this replica fails to start, c would wait for it forever.
+			replica(ctx, id, testSecret, &others)
+		})
+	}
 	testutil.Eventually(t, "the warning of a or b", func() bool { // c may exit before they have dialed it.
-		require.Equal(t, cli.ExitPermanent, replica(ctx, "c", testSecret+"0", &wrong))
+		require.Equal(t, cli.ExitPermanent, replica(ctx, "c", testSecret+"0", &wrong), &others)
 		return strings.Contains(others.String(), secretRemedy)
 	})
 	assert.Contains(t, wrong.String(), "replica c does not trust a and b")
