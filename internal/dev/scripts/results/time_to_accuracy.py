@@ -4,7 +4,7 @@
 
 The arguments are those of experiments.py. Each run appends a line to time_to_accuracy.jsonl, and
 runs that are already there are skipped. After Ctrl+C, a run of dpt resumes from its last step, and
-one of PEFT starts over. All runs take about 90 CPU minutes, and then the script updates the table in
+one of PEFT starts over. The training takes 68 CPU minutes, and then the script updates the table in
 docs/results/defaults.
 
 The holdout's loss chooses each setting's rate. Shorter or longer runs at that rate then find the
