@@ -32,8 +32,8 @@ func Methods() []Method {
 	list := []Method{{
 		Name: MethodFull, Title: "Fine-Tuning", Summary: "full fine-tuning: all weights of the model, no prompt",
 	}}
-	for _, m := range prompt.Methods() {
-		list = append(list, Method{Name: m.Name, Title: m.Title, Summary: m.Summary, Prompt: &m})
+	for _, m := range prompt.Methods {
+		list = append(list, Method{Name: m.Name, Title: m.Title, Summary: m.Summary, Prompt: m})
 	}
 	return append(list,
 		Method{Name: MethodLoRA, Title: "LoRA", Summary: "low-rank updates of linear layers"},

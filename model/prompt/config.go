@@ -121,7 +121,7 @@ func (c Config) Size() int {
 // methods may have the same tensors, so pass the method's name unless it is unknown. Detect returns
 // false if no method matches.
 func Detect(method string, dim, length int, shapes map[string][]int) (Config, bool) {
-	for _, m := range registry {
+	for _, m := range Methods {
 		if method != "" && method != m.Name {
 			continue
 		}

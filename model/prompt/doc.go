@@ -12,7 +12,7 @@
 //	respt  an MLP with a skip connection: residual prompt tuning (Razdaibiedina et al. 2023)
 //	svd    P = U·ReLU(Σ)·V with diagonal Σ: the rank probe, section 2
 //
-// To add a method, define a [Method] in a new file and list it in registry. Commands, sweeps and
+// To add a method, define a [Method] in a new file and list it in [Methods]. Commands, sweeps and
 // reports discover it through [Methods] and [Lookup].
 //
 // Results are bitwise identical on every platform and for any number of threads.

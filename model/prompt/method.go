@@ -55,22 +55,14 @@ type Bottleneck struct {
 	axis   int
 }
 
-// registry lists the methods in the order in which the paper's tables and figures show them.
-var registry = []*Method{&promptTuning, &residual, &decomposed, &rankProbe}
-
-// Methods returns the methods in the order in which tables and figures show them.
-func Methods() []Method {
-	list := make([]Method, len(registry))
-	for i, m := range registry {
-		list[i] = *m
-	}
-	return list
-}
+// Methods lists the methods in the order in which the paper's tables and figures show them. Do not
+// sort it in place.
+var Methods = []*Method{&promptTuning, &residual, &decomposed, &rankProbe}
 
 // Names returns the names of the methods, sorted.
 func Names() []string {
 	var names []string
-	for _, m := range registry {
+	for _, m := range Methods {
 		names = append(names, m.Name)
 	}
 	slices.Sort(names)
@@ -88,7 +80,7 @@ func Lookup(name string) (Method, error) {
 
 // find returns the named method, or nil.
 func find(name string) *Method {
-	for _, m := range registry {
+	for _, m := range Methods {
 		if m.Name == name {
 			return m
 		}

@@ -13,7 +13,7 @@ import (
 func TestRegistry(t *testing.T) {
 	names := map[string]bool{}
 	titles := map[string]bool{}
-	for _, m := range Methods() {
+	for _, m := range Methods {
 		assert.NotEmpty(t, m.Name, "with a unique name and title")
 		assert.Falsef(t, names[m.Name], "method %q, with a unique name and title", m.Name)
 		assert.NotEmptyf(t, m.Title, "method %q, with a unique name and title", m.Name)
@@ -48,7 +48,7 @@ func TestRegistry(t *testing.T) {
 
 // A method accepts initial embeddings if and only if it lists an initialization that provides them.
 func TestInits(t *testing.T) {
-	for _, m := range Methods() {
+	for _, m := range Methods {
 		cfg := Config{Method: m.Name, Dim: 8, Length: 3, Bottleneck: DefaultBottleneck(m.Name, 8, 3)}
 		_, err := cfg.Init(Initializer{Std: 1, Embeddings: make([]float32, 24)})
 		for _, initialize := range []string{InitVocabulary, InitLabels, InitText} {

@@ -289,7 +289,7 @@ func TestInit(t *testing.T) {
 
 // A reused graph must match a fresh one bit for bit, and must not modify its inputs.
 func TestBackwardReuse(t *testing.T) {
-	for _, m := range Methods() {
+	for _, m := range Methods {
 		cfg := Config{Method: m.Name, Dim: 8, Length: 3, Bottleneck: DefaultBottleneck(m.Name, 8, 3)}
 		g := newGraph(t, cfg)
 		for seed := range uint64(3) {

@@ -11,10 +11,9 @@ import (
 )
 
 // promptMethods returns the prompt parameterizations sorted by name, as --method lists them.
-func promptMethods() []prompt.Method {
-	list := prompt.Methods()
-	slices.SortFunc(list, func(a, b prompt.Method) int { return strings.Compare(a.Name, b.Name) })
-	return list
+func promptMethods() []*prompt.Method {
+	byName := func(a, b *prompt.Method) int { return strings.Compare(a.Name, b.Name) }
+	return slices.SortedFunc(slices.Values(prompt.Methods), byName)
 }
 
 // methodHelp describes --method.

@@ -1,8 +1,9 @@
-package prompt_test
+package resolver_test
 
 import (
 	"log/slog"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -14,8 +15,19 @@ import (
 	"github.com/dptune/dpt/model/prompt"
 )
 
+// registerCopyOfDPT adds a method for the duration of a test, which must not be parallel.
+func registerCopyOfDPT(t *testing.T, name string) {
+	before := prompt.Methods
+	t.Cleanup(func() { prompt.Methods = before })
+
+	method, err := prompt.Lookup(prompt.DPT)
+	require.NoError(t, err)
+	method.Name = name
+	prompt.Methods = append(slices.Clone(before), &method)
+}
+
 func TestCopyOfDPTGetsTheSameDefaults(t *testing.T) {
-	prompt.RegisterCopyOfDPT(t, "twin")
+	registerCopyOfDPT(t, "twin")
 	tasks := map[job.Family][]string{job.EncoderDecoder: {"cb", "pairs"}, job.Encoder: {"cb"}, job.Decoder: {"pairs"}}
 	for family, names := range tasks {
 		for _, task := range names {
@@ -36,7 +48,7 @@ func TestCopyOfDPTGetsTheSameDefaults(t *testing.T) {
 }
 
 func TestCopyOfDPTIsLoadedAsItself(t *testing.T) {
-	prompt.RegisterCopyOfDPT(t, "twin")
+	registerCopyOfDPT(t, "twin")
 	for _, layers := range adapter.PromptLayers {
 		want := initialAdapter(t, prompt.DPT, layers)
 		got := initialAdapter(t, "twin", layers)
