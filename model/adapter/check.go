@@ -138,6 +138,13 @@ func (file File) Check(m Model, logger *slog.Logger) error {
 	if err := file.Validate(); err != nil {
 		return err
 	}
+
+	// The digest comes first, because another model explains any difference in shape.
+	trained := file.Metadata["model_digest"]
+	if trained != "" && !m.hasDigest(trained) {
+		return fmt.Errorf("it was trained on another model than %s; load %s",
+			m.Name, cmp.Or(file.Metadata["base_model"], "the model with digest "+trained))
+	}
 	if file.Dim != m.Dim && (file.Length > 0 || file.Prefix.Size() > 0 || file.FineTuned) {
 		return fmt.Errorf("embedding size is %d, want %d, the d_model of model %s", file.Dim, m.Dim, m.Name)
 	}
@@ -147,13 +154,7 @@ func (file File) Check(m Model, logger *slog.Logger) error {
 		return fmt.Errorf("%w; load the adapter's base model instead of %s", err, m.Name)
 	}
 
-	trained := file.Metadata["model_digest"]
 	c := file.config
-	if trained != "" && !m.HasDigest(trained) {
-		return fmt.Errorf("it was trained on another model than %s; load %s",
-			m.Name, cmp.Or(file.Metadata["base_model"], "the model with digest "+trained))
-	}
-
 	switch {
 	case c == nil || trained != "":
 	case !slices.Contains([]string{"", m.TaskType, featureExtraction}, c.TaskType):
@@ -296,9 +297,9 @@ func (o Options) WithLoRAOf(l *LoRA, base Base, decoder bool) Options {
 	return o
 }
 
-// HasDigest reports whether an adapter's hexadecimal digest is the model's. Before version 0.7, it
+// hasDigest reports whether an adapter's hexadecimal digest is the model's. Before version 0.7, it
 // covered only the architecture and the weights.
-func (m Model) HasDigest(recorded string) bool {
+func (m Model) hasDigest(recorded string) bool {
 	digest, err := hex.DecodeString(recorded)
 	if err != nil || len(digest) != len(m.Digest) {
 		return false

@@ -284,10 +284,6 @@ func (f *exportFlags) exportModel(saved adapter.File, logger *slog.Logger) error
 	}
 
 	base := adapter.Model{Base: model.Describe(arch, m).Base, Name: hub.NameOf(m.Name()), Digest: digest}
-	if trainedOn := saved.Metadata["model_digest"]; trainedOn != "" && !base.HasDigest(trainedOn) {
-		return fmt.Errorf("adapter %s was trained on another model than %s; pass its model with --model",
-			f.adapter, base.Name)
-	}
 	if err := saved.Check(base, logger); err != nil {
 		return fmt.Errorf("the adapter does not fit --model: %w", err)
 	}
