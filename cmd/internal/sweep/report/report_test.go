@@ -100,6 +100,17 @@ func TestSeedsWithOtherInputsAreNotAveraged(t *testing.T) {
 	}
 }
 
+func TestSeedsFromOneAdapterAreAveragedWhateverItsPath(t *testing.T) {
+	dir := t.TempDir()
+	for seed, path := range []string{"base", "/project/base", "/moved/base"} {
+		writeJobFile(t, dir, uint64(seed), 60, func(f *outputs.JobFile) {
+			f.Request = &job.Settings{InitialAdapter: &job.SavedAdapter{Name: path, Digest: "same"}}
+			f.Request.Init = path
+		})
+	}
+	assert.Contains(t, markdownOf(t, dir), "| DPT | 6K | 3 |")
+}
+
 func TestFailedRunSuppliesTheUntunedBaseline(t *testing.T) {
 	dir := t.TempDir()
 	writeJobFile(t, dir, 1, 60, func(f *outputs.JobFile) { f.UntunedEvaluation = nil })

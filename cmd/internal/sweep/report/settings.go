@@ -22,7 +22,19 @@ import (
 // does not follow from the seed, so a new setting can never be averaged over by mistake.
 type settings map[string]string
 
-func settingsOf(r *run) settings {
+// initialAdapterNames maps the digest of each initial adapter to one of its names, so that runs share
+// a row even if they reach the adapter by different paths.
+func initialAdapterNames(runs []*run) map[string]string {
+	names := map[string]string{}
+	for _, r := range runs {
+		if chosen := r.Chosen(); chosen != nil && chosen.InitialAdapter != nil {
+			names[chosen.InitialAdapter.Digest] = filepath.Clean(chosen.InitialAdapter.Name)
+		}
+	}
+	return names
+}
+
+func settingsOf(r *run, adapterNames map[string]string) settings {
 	spec := r.Settings
 	chosen := cmp.Or(r.Chosen(), &job.Settings{})
 	s := settings{}
@@ -45,7 +57,7 @@ func settingsOf(r *run) settings {
 	s["init"] = chosen.Init
 	s["init_text"] = chosen.InitText
 	if initial := chosen.InitialAdapter; initial != nil {
-		s["init"] = filepath.Clean(initial.Name) // The absolute path changes if the project moves.
+		s["init"] = adapterNames[initial.Digest]
 		s["init_adapter_digest"] = fmt.Sprintf("%.12s", initial.Digest)
 	}
 	s["numerics"] = r.Numerics

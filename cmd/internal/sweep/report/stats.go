@@ -90,8 +90,9 @@ type grid struct {
 
 func newGrid(runs []*run) *grid {
 	g := &grid{}
+	adapterNames := initialAdapterNames(runs)
 	for _, r := range runs {
-		g.add(r, settingsOf(r))
+		g.add(r, settingsOf(r, adapterNames))
 	}
 	slices.SortStableFunc(g.columns, func(a, b column) int {
 		return placeIn(dataset.PaperOrder(), a.task) - placeIn(dataset.PaperOrder(), b.task)
