@@ -73,7 +73,7 @@ func Submit() *cli.Command {
 		if !wait && fetch == "" {
 			return nil
 		}
-		return waitForJob(ctx, &f, j.Id, fetch, log, std)
+		return waitForJob(ctx, &f, j.Id, checkFinished, fetch, log, std)
 	}
 
 	return cmd

@@ -59,7 +59,7 @@ func Wait() *cli.Command {
 		if err := checkBeforeWaiting(ctx, cmd, &f); err != nil {
 			return err
 		}
-		return waitForJob(ctx, &f, name, fetch, log, std)
+		return waitForJob(ctx, &f, name, checkLastRequest, fetch, log, std)
 	}
 
 	return cmd
@@ -69,9 +69,12 @@ func bindFetch(g *cli.Group, dir *string) {
 	g.String(dir, "fetch", "download the finished job's files to `DIR`").DefaultText("none")
 }
 
-// waitForJob shows a job's progress until it ends, then downloads its files if fetch is set. A
-// failed or canceled job is a permanent error.
-func waitForJob(ctx context.Context, f *flags.Coordinator, name, fetch string, log cli.Log, std cli.IO) error {
+// waitForJob shows a job's progress until it ends, then downloads its files if fetch is set. check
+// decides whether the ended job counts as a success.
+func waitForJob(
+	ctx context.Context, f *flags.Coordinator, name string, check func(*coordpb.Job) error, fetch string,
+	log cli.Log, std cli.IO,
+) error {
 	display, _, logger := progress.NewDisplay(std.Err, log, true)
 	c, err := f.Client(retryOutages(f, logger))
 	if err != nil {
@@ -94,7 +97,7 @@ func waitForJob(ctx context.Context, f *flags.Coordinator, name, fetch string, l
 	if err != nil {
 		return fmt.Errorf("%w; the job is not affected", err)
 	}
-	if err := checkFinished(j); err != nil {
+	if err := check(j); err != nil {
 		return err
 	}
 	if fetch != "" {
@@ -142,7 +145,7 @@ func waitForFiles(ctx context.Context, cmd *cli.Command, f *flags.Coordinator, l
 	if j == nil || j.Status == outputs.Stopped || j.Status == coordpb.StatusQueued {
 		return fmt.Errorf("--out %s: no coordinator is running; rerun the training command to resume", f.Dir)
 	}
-	if err := checkFinished(j); err != nil {
+	if err := checkLastRequest(j); err != nil {
 		return err
 	}
 
@@ -163,11 +166,19 @@ func reportEnd(w io.Writer, j *coordpb.Job, outcome *outputs.Outcome, dir string
 	return report.Write(w, log.JSON())
 }
 
-// checkFinished returns a permanent error for a job that has failed, was canceled, or could not be
-// extended. A script would otherwise take the earlier result for the one that it asked for.
+// checkLastRequest is like checkFinished, but also fails for a job that could not be extended. A
+// script would otherwise take the earlier result for the one that it asked for.
+func checkLastRequest(j *coordpb.Job) error {
+	if j.ExtensionRefused {
+		return fault.Permanent(fmt.Errorf("job %s is %s: %s", j.Name, j.Status, j.Reason))
+	}
+	return checkFinished(j)
+}
+
+// checkFinished returns a permanent error for a job that has failed or was canceled.
 func checkFinished(j *coordpb.Job) error {
 	switch {
-	case j.Status == coordpb.StatusFinished && !j.ExtensionRefused:
+	case j.Status == coordpb.StatusFinished:
 		return nil
 	case j.Reason != "":
 		return fault.Permanent(fmt.Errorf("job %s is %s: %s", j.Name, j.Status, j.Reason))

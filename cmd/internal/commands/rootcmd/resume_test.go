@@ -90,6 +90,20 @@ func TestQueuedJobSurvivesARefusedExtension(t *testing.T) {
 	cmdtest.Await(t, `"step":3`, "status", "--json", "--coord", queue.addr)
 }
 
+func TestSubmissionCanBeRepeatedAfterARefusedExtension(t *testing.T) {
+	out := t.TempDir()
+	queue := []string{"--coord", startCoordinator(t, out, "--queue").addr}
+	startProgram(t, []string{"dpt-worker"}, queue)
+	submit := slices.Concat(strings.Fields("dpt submit --wait --name job --steps 1"), tinyJob(t), queue)
+	mustFinish(t, submit)
+
+	plantFile(t, out, "job/adapter/config.json")
+	mustFinish(t, strings.Fields("dpt resume job --steps 2"), queue)
+	require.Equal(t, cli.ExitPermanent, startProgram(t, strings.Fields("dpt wait job"), queue).wait())
+
+	mustFinish(t, submit)
+}
+
 func TestRunningJobKeepsEditsAndFollowsEvaluations(t *testing.T) {
 	out := t.TempDir()
 	flags := strings.Fields("--steps 100000 --eval-every 1 --lr 1e-20")
@@ -117,4 +131,12 @@ func TestMovedModelHasARemedy(t *testing.T) {
 	assert.Contains(t, log, "pass its new path as --model")
 	_, _, log = cmdtest.RunExact(t, nil, "resume", run, "--steps", "2")
 	assert.Contains(t, log, "repeat the dpt train command")
+}
+
+func TestWorkerReportsAMissingModelBeforeAnyJob(t *testing.T) {
+	missing := filepath.Join(t.TempDir(), "model")
+	worker := startProgram(t, []string{"dpt-worker", "--coord", testutil.FreeAddr(t), "--insecure", "--model", missing})
+	worker.await(t, "the warning", func() bool {
+		return strings.Contains(worker.log.String(), "--model cannot be read")
+	})
 }
