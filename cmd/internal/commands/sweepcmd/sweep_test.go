@@ -199,6 +199,18 @@ func TestQueuedJobIsReusedOnlyWithTheSameFiles(t *testing.T) {
 	assert.Contains(t, log.String(), "reusing existing jobs")
 }
 
+func TestDownloadedRunWithUncheckedFilesIsReusedWithAWarning(t *testing.T) {
+	var log strings.Builder
+	f := newSweeper()
+	f.logTo(io.Discard, slog.New(slog.NewTextHandler(&log, nil)), new(sync.Map))
+	f.Addrs = []string{"cluster:7070"}
+	settings := job.Settings{Model: "google-t5/t5-small"}
+	downloaded := &run{settings: settings, file: &outputs.JobFile{Submitted: &settings}}
+
+	require.NoError(t, f.checkReusable(t.Context(), downloaded))
+	assert.Contains(t, log.String(), "without checking their files")
+}
+
 func TestRunNameDoesNotDependOnOtherRuns(t *testing.T) {
 	const args = "--data train.csv --text-column text --target-column label --seeds 1 --models "
 	enterProject(t)
