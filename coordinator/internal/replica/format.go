@@ -18,7 +18,7 @@ const format = "5"
 
 // ErrFormat reports a state directory that this build cannot read.
 var ErrFormat = errors.New("another version of dpt wrote it; continue with that version, or start a new run " +
-	"from the old run's adapter in another directory")
+	"from the old run's adapter in another directory; a queue needs only a new state directory")
 
 // checkFormat returns an ErrFormat unless dir has the current format or no log yet. It reports
 // whether the format is recorded.
