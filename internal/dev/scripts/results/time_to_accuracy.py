@@ -33,6 +33,7 @@ from bench import peer
 from parity import reference
 from results import experiments
 
+RESULTS = experiments.RESULTS.with_name("time_to_accuracy.jsonl")
 MODEL = "google/flan-t5-small"
 LINEAR_LAYERS = ["q", "k", "v", "o", "wi_0", "wi_1", "wo"]
 LORA = f"--method lora --target-modules {','.join(LINEAR_LAYERS)}"
@@ -129,8 +130,8 @@ def main():
     parser = argparse.ArgumentParser(usage=__doc__)
     for name in "dpt", "data", "work":
         parser.add_argument(name, type=lambda path: Path(path).absolute())
-    parser.add_argument("--results", type=Path, default=experiments.RESULTS.with_name("time_to_accuracy.jsonl"),
-                        help="read and append results here")
+    parser.add_argument("--results", type=Path, default=RESULTS,
+                        help="read and append results here, and print the table instead of publishing it")
     parser.add_argument("--limit", type=int, help="stop after this many runs")
     options = parser.parse_args()
 
@@ -138,7 +139,11 @@ def main():
     runner = Runner(options)
     rows = [measure(runner, data, setting) for data in TARGETS for setting in SETTINGS]
     header = ["Holdout", "Score to reach", "Setting", "Rate", "Steps", "Exact match", "CPU seconds"]
-    sections.write_result("time-to-accuracy", header, rows)
+    if options.results == RESULTS:
+        sections.write_result("time-to-accuracy", header, rows)
+    else:
+        for row in header, *rows:
+            print(*row, sep="\t")
 
 
 if __name__ == "__main__":
