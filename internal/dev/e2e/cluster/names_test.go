@@ -69,6 +69,7 @@ func TestNameThatResolvesLater(t *testing.T) {
 
 // With unresponsive replicas, the worker logs a warning before its first round of attempts ends.
 func TestEarlyWarningForUnresponsiveReplicas(t *testing.T) {
+	t.Parallel() // It mostly waits for a timeout.
 	silent := func() string {
 		l := listen(t, "127.0.0.1:0") // Connections are accepted but never served.
 		t.Cleanup(func() { l.Close() })

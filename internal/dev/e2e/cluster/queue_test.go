@@ -243,6 +243,7 @@ func TestSubmitRefuses(t *testing.T) {
 // A missing model or unusable files fail only the affected job, even after a restart. Finished jobs
 // need neither their data nor their outputs again.
 func TestQueuedJobFailsAlone(t *testing.T) {
+	t.Parallel() // It mostly waits for a timeout.
 	out := t.TempDir()
 	dir := t.TempDir()
 	copyOfData := func(name string) job.Settings {
