@@ -102,7 +102,7 @@ type Settings struct {
 	// EvalSample, if positive, chooses the best state on a fixed sample of about this many examples per
 	// task. The best state is then evaluated on all examples.
 	EvalSample int `json:",omitempty"`
-	// MaxEvalSamples, if positive, limits every evaluation to a fixed random sample of this many
+	// MaxEvalSamples, if positive, limits every evaluation to a stratified sample of this many
 	// examples per task.
 	MaxEvalSamples int `json:",omitempty"`
 	// FitEvalSamples lets a job with EvalCount also choose a smaller EvalSample to stay within that quarter.

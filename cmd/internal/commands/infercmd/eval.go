@@ -91,7 +91,7 @@ func Eval() *cli.Command {
 		"train", "val", "validation", "test").DefaultText("val, or all rows of a file")
 	g.String(&f.template, "template", "format examples with template `NAME`: dpt, t5, or one from the task config").
 		DefaultText("the adapter's, or as in dpt train")
-	g.Int(&f.limit, "limit", "evaluate a fixed random sample of `N` examples; 0 means all", cli.AtLeast(0)).
+	g.Int(&f.limit, "limit", "evaluate a fixed, stratified sample of `N` examples; 0 means all", cli.AtLeast(0)).
 		DefaultText("all").Alias("max-eval-samples")
 	f.columns.bindReading(cmd)
 	f.bindLengths(cmd)

@@ -208,7 +208,7 @@ func (f *Flags) bindTraining() {
 	g.Choice(&s.EvalSplit, "eval-split", "evaluate and select the best adapter on `SPLIT`: val or train",
 		"val", "validation", "train").DefaultText("val, if present")
 	g.Int(&s.MaxEvalSamples, "max-eval-samples",
-		"evaluate a fixed random sample of `N` examples per task; 0 means all").
+		"evaluate a fixed, stratified sample of `N` examples per task; 0 means all").
 		DefaultText("all")
 	flags.BindMetrics(g, &s.Metrics).DefaultText("the task's")
 	g.String(&s.MetricForBest, "metric-for-best", "select the best step by `METRIC`: a metric of the task, first "+
