@@ -26,7 +26,8 @@ type Loops interface {
 	// DotColumns sets dots[j] to the inner product of x and columns[j*stride:], modulo 2^64.
 	DotColumns(dots []int64, columns []int32, stride int, x []int32)
 
-	transpose(dst, src []float32, rows, cols int)
+	// Transpose implements the function [Transpose].
+	Transpose(dst, src []float32, rows, cols int)
 }
 
 // AdamWScalars holds the values that are the same for all parameters in a step of AdamW.
@@ -46,7 +47,7 @@ func Transpose[T float32 | int32](dst, src []T, rows, cols int) {
 		copy(dst[:n], src[:n])
 		return
 	}
-	Host.transpose(unsafe.Slice(dataOf[float32](dst[:n]), n), unsafe.Slice(dataOf[float32](src[:n]), n), rows, cols)
+	Host.Transpose(unsafe.Slice(dataOf[float32](dst[:n]), n), unsafe.Slice(dataOf[float32](src[:n]), n), rows, cols)
 }
 
 // dataOf returns the address of x's elements as that of another type of the same size.

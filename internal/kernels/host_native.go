@@ -38,13 +38,14 @@ import "C"
 import "unsafe"
 
 // Host is the fastest implementation of the loops that this CPU supports.
-var Host Loops = nativeOf(tables[0])
+var Host = Native(tables[0])
 
 // native implements Loops with the C kernels of one instruction set. It slices each argument to the
 // length that the kernel accesses, because C checks no bounds.
 type native struct{ table *C.dpt_kernels }
 
-func nativeOf(table unsafe.Pointer) native { return native{(*C.dpt_kernels)(table)} }
+// Native returns the loops of one of the [Tables].
+func Native(table unsafe.Pointer) Loops { return native{(*C.dpt_kernels)(table)} }
 
 func (t native) AllFinite(x []float32) bool {
 	return bool(C.call_all_finite(t.table, floats(x), C.long(len(x))))
@@ -82,6 +83,6 @@ func (t native) DotColumns(dots []int64, columns []int32, stride int, x []int32)
 		C.long(rows), C.long(cols))
 }
 
-func (t native) transpose(dst, src []float32, rows, cols int) {
+func (t native) Transpose(dst, src []float32, rows, cols int) {
 	C.call_transpose(t.table, floats(dst), floats(src), C.long(rows), C.long(cols))
 }

@@ -6,14 +6,14 @@ import (
 	"slices"
 )
 
-// portable implements Loops in Go. It is the reference for host_impl.h, and replaces it without cgo.
-type portable struct{}
+// Portable implements Loops in Go. It is the reference for host_impl.h, and replaces it without cgo.
+type Portable struct{}
 
-func (portable) AllFinite(x []float32) bool {
+func (Portable) AllFinite(x []float32) bool {
 	return !slices.ContainsFunc(x, func(v float32) bool { return v-v != 0 })
 }
 
-func (portable) AdamW(params, first, second, grad []float32, k AdamWScalars) {
+func (Portable) AdamW(params, first, second, grad []float32, k AdamWScalars) {
 	for i, g := range grad {
 		first[i] += float32(k.Weight1 * (g - first[i]))
 		second[i] = float32(k.Beta2*second[i]) + float32(float32(k.Weight2*g)*g)
@@ -26,7 +26,7 @@ func (portable) AdamW(params, first, second, grad []float32, k AdamWScalars) {
 // 2^31, the end of the range.
 const fixedExact, fixedEnd = 127 - 73, 127 + 31
 
-func (portable) AddFixed(words []uint64, values []float32) (largest float32, overflow bool) {
+func (Portable) AddFixed(words []uint64, values []float32) (largest float32, overflow bool) {
 	var largestBits uint32
 	var overflows uint64
 	for i, v := range values {
@@ -63,7 +63,7 @@ func magnitudeToFixed(magnitude uint32) (low, high uint64) {
 	return significand << shift, significand>>(64-shift) | significand<<(shift-64)
 }
 
-func (portable) DivideFixed(dst []float32, words []uint64, divisor float64) {
+func (Portable) DivideFixed(dst []float32, words []uint64, divisor float64) {
 	for i := range dst {
 		dst[i] = float32(FixedToFloat64(words[2*i], words[2*i+1]) / divisor)
 	}
@@ -86,7 +86,7 @@ func FixedToFloat64(low, high uint64) float64 {
 	return float64(float64(top)*0x1p-12) + float64(float64(middle)*0x1p-55) + float64(float64(bottom)*0x1p-96)
 }
 
-func (portable) AddColumns(sum, columns, weights []int32) {
+func (Portable) AddColumns(sum, columns, weights []int32) {
 	for j, weight := range weights {
 		for i, v := range columns[j*len(sum):][:len(sum)] {
 			sum[i] += weight * v
@@ -94,7 +94,7 @@ func (portable) AddColumns(sum, columns, weights []int32) {
 	}
 }
 
-func (portable) DotColumns(dots []int64, columns []int32, stride int, x []int32) {
+func (Portable) DotColumns(dots []int64, columns []int32, stride int, x []int32) {
 	for j := range dots {
 		dots[j] = 0
 		for i, v := range columns[j*stride:][:len(x)] {
@@ -103,7 +103,7 @@ func (portable) DotColumns(dots []int64, columns []int32, stride int, x []int32)
 	}
 }
 
-func (portable) transpose(dst, src []float32, rows, cols int) {
+func (Portable) Transpose(dst, src []float32, rows, cols int) {
 	for i := range rows {
 		for j, v := range src[i*cols:][:cols] {
 			dst[j*rows+i] = v

@@ -1,6 +1,8 @@
 //go:build cgo && unix && (amd64 || arm64)
 
-package kernels
+// These tests are external, because a test inside the package would make Go compile all C kernels a
+// second time, which takes most of a minute.
+package kernels_test
 
 import (
 	"fmt"
@@ -10,6 +12,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/dptune/dpt/internal/kernels"
 )
 
 func generate[T any](n int, next func() T) []T {
@@ -35,37 +39,39 @@ func (in inputs) word() uint64 {
 }
 
 // loopCases returns each loop's results for n elements.
-var loopCases = map[string]func(l Loops, in inputs, n int) []any{
-	"AllFinite": func(l Loops, in inputs, n int) []any { return []any{l.AllFinite(generate(n, in.anyFloat))} },
-	"AdamW": func(l Loops, in inputs, n int) []any {
+var loopCases = map[string]func(l kernels.Loops, in inputs, n int) []any{
+	"AllFinite": func(l kernels.Loops, in inputs, n int) []any { return []any{l.AllFinite(generate(n, in.anyFloat))} },
+	"AdamW": func(l kernels.Loops, in inputs, n int) []any {
 		params, first, second := generate(n, in.normal), generate(n, in.normal), generate(n, in.Float32)
-		l.AdamW(params, first, second, generate(n, in.anyFloat), AdamWScalars{0.99, 0.1, 0.001, 0.999, -0.3, 0.7, 1e-4})
+		l.AdamW(params, first, second, generate(n, in.anyFloat), kernels.AdamWScalars{
+			Decay: 0.99, Weight1: 0.1, Weight2: 0.001, Beta2: 0.999, StepSize: -0.3, Root2: 0.7, Epsilon: 1e-4,
+		})
 		return []any{params, first, second}
 	},
-	"AddFixed": func(l Loops, in inputs, n int) []any {
+	"AddFixed": func(l kernels.Loops, in inputs, n int) []any {
 		words := generate(2*n, in.word)
 		largest, overflow := l.AddFixed(words, generate(n, in.anyFloat))
 		return []any{words, largest, overflow}
 	},
-	"DivideFixed": func(l Loops, in inputs, n int) []any {
+	"DivideFixed": func(l kernels.Loops, in inputs, n int) []any {
 		quotients := make([]float32, n)
 		l.DivideFixed(quotients, generate(2*n, in.word), float64(1+n%3))
 		return []any{quotients}
 	},
-	"AddColumns": func(l Loops, in inputs, n int) []any {
+	"AddColumns": func(l kernels.Loops, in inputs, n int) []any {
 		sum := generate(n, in.integer)
 		l.AddColumns(sum, generate(5*n, in.integer), generate(n%5, in.integer))
 		return []any{sum}
 	},
-	"DotColumns": func(l Loops, in inputs, n int) []any {
+	"DotColumns": func(l kernels.Loops, in inputs, n int) []any {
 		dots := generate(n%5, in.Int64)
 		l.DotColumns(dots, generate(5*(n+3), in.integer), n+3, generate(n, in.integer))
 		return []any{dots}
 	},
-	"transpose": func(l Loops, in inputs, n int) []any {
+	"Transpose": func(l kernels.Loops, in inputs, n int) []any {
 		rows, cols := n%37, n%19
 		dst := make([]float32, rows*cols+1) // The last element must remain zero.
-		l.transpose(dst, generate(rows*cols, in.normal), rows, cols)
+		l.Transpose(dst, generate(rows*cols, in.normal), rows, cols)
 		return []any{dst}
 	},
 }
@@ -75,12 +81,12 @@ func TestNativeLoopsMatchPortable(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			for n := range 150 {
 				// The text distinguishes all values, including the sign of zero, but not NaNs.
-				results := func(l Loops) string {
+				results := func(l kernels.Loops) string {
 					return fmt.Sprint(run(l, inputs{rand.New(rand.NewPCG(1, uint64(n)))}, n))
 				}
-				want := results(portable{})
-				for i, table := range Tables() {
-					require.Equal(t, want, results(nativeOf(table)), "table %d, %d elements", i, n)
+				want := results(kernels.Portable{})
+				for i, table := range kernels.Tables() {
+					require.Equal(t, want, results(kernels.Native(table)), "table %d, %d elements", i, n)
 				}
 			}
 		})
@@ -93,7 +99,7 @@ func TestFixedToFloat64RoundsOnce(t *testing.T) {
 		low, high := in.word(), in.word()
 		units := new(big.Int).Lsh(big.NewInt(int64(high)), 64)
 		want, _ := units.Add(units, new(big.Int).SetUint64(low)).Float64()
-		if got := FixedToFloat64(low, high) * 0x1p96; got != want {
+		if got := kernels.FixedToFloat64(low, high) * 0x1p96; got != want {
 			require.Equal(t, want, got, "%016x %016x", high, low)
 		}
 	}

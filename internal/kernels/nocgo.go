@@ -3,7 +3,7 @@
 package kernels
 
 // Host is the only implementation of the loops without cgo.
-var Host Loops = portable{}
+var Host Loops = Portable{}
 
 // Matmul is the pure Go equivalent of the C kernel, with bitwise identical results.
 func Matmul(c, a, b []float32, m, k, n int) {
