@@ -173,7 +173,7 @@ class Check:
             self.require(f"A job with --nodes {count}", [
                 work / "dpt-coord", "--listen", address, "--nodes", count, "--min-nodes", count, "--steps", 4,
                 "--prompt-layers", "all", "--batch-size", 4, "--micro-batch", 1, "--eval-every", -1,
-                "--out", work / "run"])
+                "--wait-timeout", "2m", "--out", work / "run"])
             return None if self.failed else json.loads((work / "run/job.json").read_text())["state_digest"]
 
     def sanitizer(self):
