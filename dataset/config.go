@@ -66,7 +66,7 @@ type TaskConfig struct {
 	StrictLabels bool `toml:"strict_labels" json:"strict_labels,omitempty"`
 	// SplitColumn names a column whose values, such as "train" and "dev", assign rows to splits.
 	SplitColumn string `toml:"split_column" json:"split_column,omitempty"`
-	// Holdout uses a tenth of the training inputs, stratified by label, as the validation split.
+	// Holdout uses about a tenth of the training inputs, chosen by their hashes, as the validation split.
 	Holdout bool `toml:"holdout" json:"holdout,omitempty"`
 	Dialect
 	// Templates holds alternative formats by name. The top-level Source and Labels form the

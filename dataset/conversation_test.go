@@ -97,7 +97,7 @@ func TestInvalidConversations(t *testing.T) {
 
 func TestConversationsAreHeldOutByTheirMessages(t *testing.T) {
 	var text []byte
-	for i := range 40 {
+	for i := range 400 {
 		text = fmt.Appendf(text, `{"turns": [{"role": "user", "content": "%d"}, %s]}`+"\n", i, reply)
 	}
 	files := fstest.MapFS{"chats.jsonl": {Data: text}}
@@ -105,8 +105,7 @@ func TestConversationsAreHeldOutByTheirMessages(t *testing.T) {
 	require.NoError(t, err)
 	val, err := Load(files, must(NewTask(d)), "val", DPT)
 	require.NoError(t, err)
-	assert.GreaterOrEqual(t, len(val.Eval), 3)
-	assert.LessOrEqual(t, len(val.Eval), 4)
+	assert.InDelta(t, 40, len(val.Eval), 18) // That is three standard deviations.
 }
 
 func TestPublishedFormats(t *testing.T) {

@@ -11,7 +11,6 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/dptune/dpt/dataset/internal/prng"
 	"github.com/dptune/dpt/dataset/internal/rows"
 	"github.com/dptune/dpt/internal/setting"
 )
@@ -57,9 +56,9 @@ func InferConfig(fsys fs.FS, d TaskConfig, opt Inference) (TaskConfig, error) {
 
 	column := labelColumn{counts: map[string]int{}, log: log.With("column", d.Answer)}
 	var targets, words, items, distinctItems int
-	strata := newHoldout(d, opt.Classify)
-	var held, hasEmptyTarget bool
-	required := append([]string{d.Answer}, strata.fields...)
+	held := newHoldout(d, opt.Classify)
+	var hasEmptyTarget bool
+	required := append([]string{d.Answer}, held.fields...)
 
 	_, err = d.scan(fsys, nil, func(o rows.Object) {
 		for _, name := range required {
@@ -69,9 +68,7 @@ func InferConfig(fsys fs.FS, d TaskConfig, opt Inference) (TaskConfig, error) {
 			}
 		}
 
-		if isVal := strata.next(o); isVal {
-			held = true
-		}
+		held.add(o)
 		if opt.Classify {
 			value, _ := labelText(o, d.Answer, nil)
 			if len(column.counts) == 0 {
@@ -118,7 +115,7 @@ func InferConfig(fsys fs.FS, d TaskConfig, opt Inference) (TaskConfig, error) {
 		}
 	}
 
-	d.Holdout = held && !opt.HasVal
+	d.Holdout = !opt.HasVal && held.selectsAny()
 	return d.complete()
 }
 
@@ -277,57 +274,6 @@ func (d *TaskConfig) findVal(fsys fs.FS, file string, log *slog.Logger) (bool, e
 		d.Files[splitVal] = name
 	}
 	return true, nil
-}
-
-// holdout selects a tenth of the distinct inputs for validation: a random one of every ten in each
-// stratum, with a fixed seed so that all runs share the split. The first input of a stratum always
-// stays in training. Rows whose inputs differ at most in case and spacing stay together.
-type holdout struct {
-	fields   []string
-	config   TaskConfig
-	stratify string // stratify is the label field, if any.
-	counts   map[string]int
-	held     map[[16]byte]bool
-}
-
-func newHoldout(d TaskConfig, stratify bool) *holdout {
-	source, _ := parsePattern(d.Source) // The config has been validated.
-	h := &holdout{fields: source.fields(), config: d, counts: map[string]int{}, held: map[[16]byte]bool{}}
-	if stratify {
-		h.stratify = d.Answer
-	}
-	return h
-}
-
-// next reports whether o is a validation row.
-func (h *holdout) next(o rows.Object) bool {
-	const block = 10
-	var input []string
-	for _, field := range h.fields {
-		input = append(input, fieldText(rows.NewObject(o.Fields, o.Loose), field)) // Parsing reports errors.
-	}
-
-	if h.config.Messages != "" {
-		input = []string{h.config.readConversation(rows.NewObject(o.Fields, o.Loose), false).Source}
-	}
-	key := InputKey(strings.Join(input, " "))
-	held, seen := h.held[key]
-	if !seen {
-		stratum := ""
-		if raw, ok := o.Find(h.stratify); ok && h.stratify != "" {
-			stratum, _ = rows.PlainText(raw)
-		}
-		n := h.counts[stratum]
-		h.counts[stratum]++
-		if n > 0 {
-			random := prng.New("dpt/dataset/holdout/v1/"+stratum, uint64(n/block))
-			chosen := random.Perm(block)[0]
-			held = chosen == n%block
-		}
-		h.held[key] = held
-	}
-
-	return held
 }
 
 // InputKey identifies an input regardless of its case and spacing.

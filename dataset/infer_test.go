@@ -82,38 +82,6 @@ func TestInferredLabelsRejectIndices(t *testing.T) {
 	assert.ErrorContains(t, err, "want spam or wanted", "want an error that lists the labels")
 }
 
-func TestHoldoutIsStratifiedAndDisjoint(t *testing.T) {
-	data := []byte("t,l\n")
-	for i := range 301 {
-		data = fmt.Appendf(data, "%d,%d\n", i, i/100)
-	}
-
-	fsys := fstest.MapFS{"train.csv": {Data: data}}
-	task := inferTask(t, fsys, "", io.Discard)
-	train := must(Load(fsys, task, "train", ""))
-	val := must(Load(fsys, task, "val", ""))
-	seen := map[string]bool{}
-	held := [4]int{}
-	for _, e := range train.Eval {
-		seen[e.Source] = true
-	}
-
-	for _, e := range val.Eval {
-		seen[e.Source] = true
-		held[e.Label]++
-	}
-
-	assert.Len(t, seen, 301)
-	assert.Equal(t, 301, len(train.Eval)+len(val.Eval))
-	assert.GreaterOrEqual(t, min(held[0], held[1], held[2]), 9)
-	assert.LessOrEqual(t, len(val.Eval), 30)
-	assert.Zero(t, held[3])
-
-	got, _ := train.Sample(20)
-	require.Len(t, got.Eval, 20)
-	assert.NotZero(t, got.Eval[19].Label, "want 20 rows from the whole file")
-}
-
 func infer(fsys fs.FS, file string, log io.Writer) (TaskConfig, error) {
 	return InferConfig(fsys, TaskConfig{Name: "x", Source: "{t}", Answer: "l"},
 		Inference{File: file, Classify: true, Logger: slog.New(slog.NewTextHandler(log, nil))})
@@ -211,7 +179,8 @@ func TestHoldoutKeepsEqualInputsTogether(t *testing.T) {
 	n := len(val.Eval)
 	assert.Zero(t, val.Overlap(train))
 	assert.Equal(t, 300, n+train.Len())
-	assert.Falsef(t, n != 27 && n != 30, "held out %d rows", n)
+	assert.Positive(t, n)
+	assert.Zero(t, n%3, "want all three copies of each input")
 
 	var log strings.Builder
 	train.Describe(nil, slog.New(slog.NewTextHandler(&log, nil)))

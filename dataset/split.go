@@ -157,21 +157,42 @@ func readSplit(fsys fs.FS, task Task, split string, tmpl Template, s *store) (r 
 	defer files.close()
 
 	r = newSplitReader(task, split, tmpl, s)
-	if d := task.Config(); d.Holdout && split != splitTest {
-		held := newHoldout(d, len(d.Labels) > 0)
-		wantVal := split == splitVal
-		r.keep = func(o rows.Object) bool {
-			isVal := held.next(o)
-			return isVal == wantVal
-		}
-	}
-
-	for _, name := range files.names {
-		if err := r.readFile(files.fsys, name, rows.MaxRow); err != nil {
+	if task.spec.Holdout && split != splitTest {
+		held, err := readHoldout(files, task, split, tmpl)
+		if err != nil {
 			return nil, "", err
 		}
+		wantVal := split == splitVal
+		r.keep = func(o rows.Object) bool { return held.selects(held.key(o)) == wantVal }
+	}
+
+	if err := r.readFiles(files); err != nil {
+		return nil, "", err
 	}
 	return r, displayPath(files.fsys, files.names[0]), nil
+}
+
+// readHoldout returns the holdout of the training files. It needs a pass of its own, because its
+// exceptions depend on all rows.
+func readHoldout(files splitFiles, task Task, split string, tmpl Template) (*holdout, error) {
+	d := task.Config()
+	held := newHoldout(d, len(d.Labels) > 0)
+	r := newSplitReader(task, split, tmpl, nil)
+	r.keep = func(o rows.Object) bool {
+		held.add(o)
+		return false
+	}
+	return held, r.readFiles(files)
+}
+
+// readFiles adds the rows of all files.
+func (r *splitReader) readFiles(files splitFiles) error {
+	for _, name := range files.names {
+		if err := r.readFile(files.fsys, name, rows.MaxRow); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // readFile adds the rows of one file. maxRow is the size limit of a row in bytes.

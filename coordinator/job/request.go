@@ -33,7 +33,7 @@ func (s Settings) Request() ([]byte, error) {
 
 // CurrentFormat is the only Settings.Format that this version runs. Increase it when the same
 // settings would otherwise load as a different job, or a step would compute a different result.
-const CurrentFormat = 7
+const CurrentFormat = 8
 
 // UnmarshalJSON implements json.Unmarshaler. Unknown fields are an error because they might affect
 // the result.

@@ -1,0 +1,126 @@
+package dataset
+
+import (
+	"bytes"
+	"encoding/binary"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/dptune/dpt/dataset/internal/rows"
+)
+
+// holdoutRatio is the number of inputs for each one that is held out.
+const holdoutRatio = 10
+
+// holdout selects the validation rows among the training rows: those whose [InputKey] lies in the
+// lowest tenth of its range. A row therefore keeps its side when its file grows or is sorted, and an
+// adapter that is continued on that file is not validated on its own training rows.
+//
+// Chance could leave a small stratum without one of its sides, so there are two exceptions. A stratum
+// always trains on its highest key, and holds out its lowest one if it has holdoutRatio inputs. Only
+// these two inputs can change sides, and only while all keys of the stratum are on one side.
+type holdout struct {
+	fields   []string
+	config   TaskConfig
+	stratify string // stratify is the label field, if any.
+	strata   map[string]*stratum
+
+	// exceptions tells whether the lowest and highest keys are held out. It is derived from strata when
+	// it is first needed.
+	exceptions map[inputKey]bool
+}
+
+// inputKey is a result of [InputKey].
+type inputKey = [16]byte
+
+// stratum describes the inputs that have one label, or all inputs of a task without labels.
+type stratum struct {
+	lowest, highest inputKey
+	distinct        []inputKey // distinct holds up to holdoutRatio of the keys.
+}
+
+func newHoldout(d TaskConfig, stratify bool) *holdout {
+	source, _ := parsePattern(d.Source) // The config has been validated.
+	h := &holdout{fields: source.fields(), config: d, strata: map[string]*stratum{}}
+	if stratify {
+		h.stratify = d.Answer
+	}
+	return h
+}
+
+// key identifies the input of a row, without the text that the task's template adds.
+func (h *holdout) key(o rows.Object) inputKey {
+	// Copies of the row absorb the errors, which parsing reports.
+	if h.config.Messages != "" {
+		return InputKey(h.config.readConversation(rows.NewObject(o.Fields, o.Loose), false).Source)
+	}
+
+	var input []string
+	for _, field := range h.fields {
+		input = append(input, fieldText(rows.NewObject(o.Fields, o.Loose), field))
+	}
+	return InputKey(strings.Join(input, " "))
+}
+
+// add records a row. All rows must be added before the first call of selects.
+func (h *holdout) add(o rows.Object) {
+	label := ""
+	if raw, ok := o.Find(h.stratify); ok && h.stratify != "" {
+		label, _ = rows.PlainText(raw)
+	}
+
+	key := h.key(o)
+	s := h.strata[label]
+	if s == nil {
+		s = &stratum{lowest: key, highest: key}
+		h.strata[label] = s
+	}
+
+	if bytes.Compare(key[:], s.lowest[:]) < 0 {
+		s.lowest = key
+	}
+	if bytes.Compare(key[:], s.highest[:]) > 0 {
+		s.highest = key
+	}
+	if len(s.distinct) < holdoutRatio && !slices.Contains(s.distinct, key) {
+		s.distinct = append(s.distinct, key)
+	}
+}
+
+// selects reports whether an input is held out.
+func (h *holdout) selects(key inputKey) bool {
+	if h.exceptions == nil {
+		h.exceptions = h.findExceptions()
+	}
+	if held, isException := h.exceptions[key]; isException {
+		return held
+	}
+	return binary.BigEndian.Uint64(key[:]) < math.MaxUint64/holdoutRatio
+}
+
+func (h *holdout) findExceptions() map[inputKey]bool {
+	exceptions := map[inputKey]bool{}
+	for _, s := range h.strata {
+		if len(s.distinct) == holdoutRatio {
+			exceptions[s.lowest] = true
+		}
+	}
+
+	// An input with several labels is in several strata. Training takes precedence, because a class
+	// without a training example cannot be learned.
+	for _, s := range h.strata {
+		exceptions[s.highest] = false
+	}
+	return exceptions
+}
+
+// selectsAny reports whether the validation split has a row.
+func (h *holdout) selectsAny() bool {
+	for _, s := range h.strata {
+		if h.selects(s.lowest) {
+			return true
+		}
+	}
+	return false
+}
