@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/sha1"
 	"crypto/sha256"
+	"crypto/tls"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
@@ -15,6 +16,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -154,8 +156,10 @@ const (
 	maxList = 64 << 20
 	// attempts is the maximum number of tries per request.
 	attempts = 5
-	// maxWait caps the retry delay, including Retry-After.
-	maxWait = 5 * time.Minute
+	// maxWait caps the retry delay. It just exceeds a window of the hub's rate limit.
+	maxWait = 5*time.Minute + time.Second
+	// maxRedirects is the limit that net/http applies by default.
+	maxRedirects = 10
 	// requestTimeout applies to requests other than file downloads.
 	requestTimeout = time.Minute
 )
@@ -243,10 +247,14 @@ func (c *Client) send(ctx context.Context, method, at string, r Repo, header htt
 	client := *c.HTTP
 	client.Transport = tokenTransport{c}
 	if method == http.MethodHead {
-		client.CheckRedirect = withinHub
+		client.CheckRedirect = untilDescribed
 	}
 
 	resp, err := client.Do(req)
+	if _, untrusted := errors.AsType[*tls.CertificateVerificationError](err); untrusted {
+		return nil, &download.PermanentError{Err: fmt.Errorf("%w; if a proxy or a mirror has a private CA, set "+
+			"SSL_CERT_FILE to that CA's certificate", err)}
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -277,14 +285,45 @@ func origin(u *url.URL) [3]string {
 	return [3]string{u.Scheme, strings.ToLower(u.Hostname()), port}
 }
 
-// withinHub follows relative redirects, which indicate a renamed repository. It does not follow
-// redirects to LFS storage, because only the hub's response has the digest headers.
-func withinHub(next *http.Request, before []*http.Request) error {
-	to, err := url.Parse(next.Response.Header.Get("Location"))
-	if err != nil || to.Host != "" || len(before) > 5 {
+// untilDescribed follows the redirects of a renamed repository or of a mirror. It stops at one that
+// has the file's digest and size, because that leads to storage whose response lacks the digest.
+func untilDescribed(next *http.Request, before []*http.Request) error {
+	if h := next.Response.Header; h.Get("X-Linked-Etag") != "" && h.Get("X-Linked-Size") != "" {
 		return http.ErrUseLastResponse
 	}
+	if len(before) >= maxRedirects {
+		return fmt.Errorf("stopped after %d redirects; check HF_ENDPOINT", maxRedirects)
+	}
 	return nil
+}
+
+// etagOf returns the ETag of a file, preferring the one that the hub has put on any of the redirects.
+func etagOf(resp *http.Response) string {
+	etag := cmp.Or(resp.Header.Get("X-Linked-Etag"), resp.Header.Get("Etag"))
+	for r := resp.Request; r != nil && r.Response != nil; r = r.Response.Request {
+		etag = cmp.Or(r.Response.Header.Get("X-Linked-Etag"), etag)
+	}
+	return etag
+}
+
+// exhaustedQuota matches a quota without remaining requests in the RateLimit header, such as
+// "api";r=0;t=55. Its group is the number of seconds until the quota is renewed.
+var exhaustedQuota = regexp.MustCompile(`;\s*r\s*=\s*0\s*;\s*t\s*=\s*(\d+)`)
+
+// retryDelay returns how long a response asks the client to wait, or 0.
+func retryDelay(h http.Header) time.Duration {
+	var seconds int
+	if date, err := http.ParseTime(h.Get("Retry-After")); err == nil {
+		seconds = int(time.Until(date).Seconds()) + 1
+	} else {
+		seconds, _ = strconv.Atoi(h.Get("Retry-After")) // An invalid value asks for nothing.
+	}
+
+	for _, quota := range exhaustedQuota.FindAllStringSubmatch(strings.Join(h.Values("RateLimit"), ","), -1) {
+		renewal, _ := strconv.Atoi(quota[1])
+		seconds = max(seconds, renewal+1) // The hub may have rounded down.
+	}
+	return time.Duration(min(max(seconds, 0), int(maxWait.Seconds()))) * time.Second
 }
 
 // statusError converts an error response to a transient or permanent error.
@@ -297,11 +336,10 @@ func (c *Client) statusError(resp *http.Response, r Repo) error {
 
 	switch code := resp.StatusCode; {
 	case code == http.StatusTooManyRequests || code == http.StatusRequestTimeout || code >= 500:
-		after, err := strconv.Atoi(resp.Header.Get("Retry-After"))
-		if err != nil || after < 0 {
-			return errors.New(text)
+		if code == http.StatusTooManyRequests && c.Token == "" {
+			text += ": without a token, all machines behind an IP address share one quota; set HF_TOKEN"
 		}
-		return &download.RetryAfterError{Err: errors.New(text), After: min(time.Duration(after)*time.Second, maxWait)}
+		return &download.RetryAfterError{Err: errors.New(text), After: retryDelay(resp.Header)}
 	case code == http.StatusUnauthorized && c.Token == "":
 		text += ": the repository does not exist or is private; check the name, or set HF_TOKEN"
 	case code == http.StatusUnauthorized:
@@ -334,8 +372,7 @@ func (c *Client) describe(ctx context.Context, r Repo, at string) (f remote, err
 		}
 
 		h := resp.Header
-		etag := cmp.Or(h.Get("X-Linked-Etag"), h.Get("Etag"))
-		f.etag = strings.Trim(strings.TrimPrefix(etag, "W/"), `"`)
+		f.etag = strings.Trim(strings.TrimPrefix(etagOf(resp), "W/"), `"`)
 		size := cmp.Or(h.Get("X-Linked-Size"), h.Get("Content-Length"))
 		f.Size, err = strconv.ParseInt(size, 10, 64)
 		if err != nil || f.Size < 0 {
