@@ -134,18 +134,18 @@ func (req request) check(path string) error {
 }
 
 // preprocessor returns the adapter's preprocessor for a request. maxTokens is the value of the
-// option with the given name, or nil.
+// option with the given name, or nil. It is an upper bound, which the server's lower limit satisfies.
 func (s *Server) preprocessor(
 	served *Adapter, generation pipeline.GenerationConfig, name string, maxTokens *int,
 ) (pipeline.Preprocessor, error) {
 	pre := s.Preprocessor.ForAdapter(served.Metadata)
 	pre.Tokenizer = served.tokenizer
-	limit := max(pre.MaxTarget, s.Preprocessor.MaxTarget)
 	if maxTokens != nil {
-		pre.MaxTarget = *maxTokens
-		if pre.MaxTarget < 1 || pre.MaxTarget > limit {
-			return pre, badRequest("%s is %d, want 1 to %d", name, pre.MaxTarget, limit)
+		if *maxTokens < 1 {
+			return pre, badRequest("%s is %d, want at least 1", name, *maxTokens)
 		}
+		limit := max(pre.MaxTarget, s.Preprocessor.MaxTarget)
+		pre.MaxTarget = min(*maxTokens, limit)
 	}
 
 	if err := pre.SetGeneration(generation); err != nil {

@@ -23,6 +23,7 @@ type inference struct {
 // parameters holds the supported parameters of an inference. See also huggingFaceOptions.
 type parameters struct {
 	pipeline.GenerationConfig
+	TypicalP       *float64 `json:"typical_p"` // Only greedy decoding satisfies a value other than 1.
 	MaxNewTokens   *int     `json:"max_new_tokens"`
 	Stop           []string `json:"stop"`
 	Details        *bool    `json:"details"` // Details are always included.
@@ -49,8 +50,33 @@ func (req inference) parameters() (p parameters, err error) {
 	if err == nil && !slices.Contains([]string{"", "longest_first", "only_first", "do_not_truncate"}, p.Truncation) {
 		err = badRequest("truncation must be longest_first, only_first or do_not_truncate")
 	}
+	if err == nil && p.TypicalP != nil && *p.TypicalP != 1 && !p.isGreedy() {
+		err = badRequest("typical_p is not supported; omit it, or set do_sample to false")
+	}
 
 	return p, err
+}
+
+// isGreedy reports whether do_sample is false. As in Transformers, that takes precedence over the
+// sampling parameters, whose defaults LangChain sends with it.
+func (p parameters) isGreedy() bool { return p.DoSample != nil && !*p.DoSample }
+
+// generation returns the decoding settings of a request for text.
+func (p parameters) generation() pipeline.GenerationConfig {
+	c := p.GenerationConfig
+	if p.isGreedy() {
+		c.Temperature = nil
+		c.TopK = nil
+		c.TopP = nil
+		c.Seed = nil
+		return c
+	}
+
+	// As in Text Generation Inference, a sampling parameter otherwise implies do_sample.
+	if c.Temperature != nil || c.TopK != nil || c.TopP != nil {
+		c.DoSample = new(true)
+	}
+	return c
 }
 
 type labelScore struct {
@@ -119,11 +145,7 @@ func (s *Server) infer(w http.ResponseWriter, r *http.Request) error {
 
 	classifies := served.schemas[0].Labels != nil && !asksForText
 	if !classifies {
-		// As in Text Generation Inference, a sampling parameter implies do_sample.
-		if params.Temperature != nil || params.TopK != nil || params.TopP != nil {
-			params.DoSample = cmp.Or(params.DoSample, new(true))
-		}
-		textReq.generation = params.GenerationConfig
+		textReq.generation = params.generation()
 	}
 
 	if err := s.prepare(r.Context(), served, &textReq); err != nil {

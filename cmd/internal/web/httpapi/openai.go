@@ -1,11 +1,13 @@
 package httpapi
 
 import (
+	"cmp"
 	"crypto/rand"
 	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/dptune/dpt/dataset/tokenizer"
@@ -84,6 +86,8 @@ func (c *completion) request(chat bool) (t textRequest, err error) {
 		return t, badRequest("stream_options requires stream")
 	case c.MaxTokens != nil && c.MaxCompletionTokens != nil && *c.MaxTokens != *c.MaxCompletionTokens:
 		return t, badRequest("max_tokens and max_completion_tokens differ; set only one")
+	case c.Temperature != nil && *c.Temperature < 0:
+		return t, badRequest("temperature is %v, want more than 0, or 0 for greedy decoding", *c.Temperature)
 	case c.TopP != nil && !(*c.TopP > 0 && *c.TopP <= 1):
 		return t, badRequest("top_p is %v, want more than 0, and at most 1", *c.TopP)
 	case chat:
@@ -139,7 +143,7 @@ func conversation(messages []message) (out []tokenizer.Message, _ error) {
 
 // complete serves completions and chat completions.
 func (s *Server) complete(w http.ResponseWriter, r *http.Request) error {
-	chat := r.URL.Path == "/v1/chat/completions"
+	chat := strings.HasSuffix(r.URL.Path, "/v1/chat/completions")
 	var c completion
 	var options map[string]json.RawMessage
 	if err := readJSON(r, &options); err != nil {
@@ -154,9 +158,17 @@ func (s *Server) complete(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
-	served, err := s.find(c.Model)
+	// If the URL names the adapter, clients fill model with a placeholder.
+	served, err := s.find(cmp.Or(r.PathValue("name"), c.Model))
 	if err != nil {
 		return err
+	}
+	if other := s.Library.Get(c.Model); other != nil && other.Name != served.Name {
+		return badRequest("model is %s, but the URL names %s; omit model", other.Name, served.Name)
+	}
+	if served.schemas[0].Labels != nil && textReq.generation.DoSample != nil {
+		return badRequest("%s is a classifier, which predicts the most probable label and cannot sample with "+
+			"temperature or top_p; set temperature to 0", served.Name)
 	}
 	if err := s.prepare(r.Context(), served, &textReq); err != nil {
 		return err

@@ -108,6 +108,21 @@ paths:
             application/json: {schema: {$ref: "#/components/schemas/Inference"}}
             text/event-stream: {schema: {type: string}}
         default: {$ref: "#/components/responses/Error"}
+  /models/{name}/v1/chat/completions:
+    post:
+      operationId: chatWithModel
+      summary: Reply like /v1/chat/completions, with the adapter in the URL (Hugging Face)
+      parameters: [{name: name, in: path, required: true, schema: {type: string}}]
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: "#/components/schemas/CompletionRequest"}}}
+      responses:
+        "200":
+          description: Success
+          content:
+            application/json: {schema: {$ref: "#/components/schemas/Completion"}}
+            text/event-stream: {schema: {type: string}}
+        default: {$ref: "#/components/responses/Error"}
   /:
     post:
       operationId: inferDefault
@@ -260,6 +275,7 @@ components:
           allOf: [{$ref: "#/components/schemas/Generation"}]
           properties:
             stop: {$ref: "#/components/schemas/Strings"}
+            typical_p: {type: number, description: Must be 1 unless do_sample is false}
             details: {type: boolean}
             return_full_text: {type: boolean}
             generate_parameters: {$ref: "#/components/schemas/Generation"}

@@ -28,7 +28,7 @@ var openAIOptions = unsupported{
 var messageOptions = unsupported{"tool_calls": {"[]"}, "annotations": {"[]"}}
 
 var huggingFaceOptions = unsupported{
-	"best_of": {"1"}, "frequency_penalty": {"0"}, "typical_p": {"1"},
+	"best_of": {"1"}, "frequency_penalty": {"0"},
 	"decoder_input_details": {"false"}, "top_n_tokens": {"0"}, "watermark": {"false"},
 	"clean_up_tokenization_spaces": {"false"},
 }

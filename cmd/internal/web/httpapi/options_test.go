@@ -84,7 +84,7 @@ func TestOptionsWithoutEffectAreRejected(t *testing.T) {
 		{"v1/generate", `"adapter":"cb","inputs":["a"],"max_new_tokens":2,"min_length":4`, "min_length is 4"},
 		{"v1/generate", `"adapter":"cb","prompt":"notes","inputs":["a"]`, "prompt"},
 		{"v1/completions", `"model":"cb","prompt":` + row + `,"temperature":1`, "temperature"},
-		{"v1/completions", `"model":"notes","prompt":"a","max_tokens":41`, "max_tokens"},
+		{"v1/completions", `"model":"notes","prompt":"a","max_tokens":0`, "max_tokens"},
 		{"v1/completions", `"model":"notes","prompt":"a","top_p":7,"temperature":0`, "top_p"},
 		{"v1/completions", `"model":"notes","prompt":"a","messages":[]`, "messages"},
 		{"v1/completions", `"model":"notes","prompt":"a","max_tokens":1,"max_completion_tokens":2`, "max_tokens"},
@@ -98,6 +98,32 @@ func TestOptionsWithoutEffectAreRejected(t *testing.T) {
 		assert.Equalf(t, 400, code, "%s {%s}: %s, want an error that names %s", c.path, c.body, text, c.name)
 		assert.Containsf(t, text, c.name, "%s {%s}", c.path, c.body)
 	}
+}
+
+func TestTokenLimitIsAnUpperBound(t *testing.T) {
+	f := serveTexts(t)
+	res := post[completionResponse](f, "v1/completions", `{"model":"notes","prompt":"a","max_tokens":256}`)[0]
+	assert.Equal(t, 40, res.Usage.Completion, "the server's limit")
+	assert.Equal(t, "length", *res.Choices[0].FinishReason)
+}
+
+func TestGreedyDecodingSatisfiesSamplingParameters(t *testing.T) {
+	f := serveTexts(t)
+	const langChain = `"do_sample":false,"temperature":0.8,"top_p":0.95,"typical_p":0.95,"max_new_tokens":512`
+	want := post[[]generatedText](f, "models/notes", `{"inputs":"a"}`)[0][0]
+	got := post[[]generatedText](f, "models/notes", `{"inputs":"a","parameters":{`+langChain+`}}`)[0][0]
+	assert.Equal(t, *want.Text, *got.Text)
+}
+
+func TestChatBelowTheURLOfAModel(t *testing.T) {
+	f := serveTexts(t)
+	const path, messages = "models/notes/v1/chat/completions", `"messages":[{"role":"user","content":"a"}]`
+	want := post[completionResponse](f, "v1/chat/completions", `{"model":"notes",`+messages+`}`)[0]
+	got := post[completionResponse](f, path, `{"model":"dummy",`+messages+`}`)[0]
+	assert.Equal(t, want.Choices, got.Choices)
+
+	code, text := f.send("POST", path, `{"model":"cb",`+messages+`}`)
+	assert.Equal(t, 400, code, text)
 }
 
 func TestZeroIsASeed(t *testing.T) {

@@ -121,6 +121,9 @@ func (s *Server) routes() map[string]func(http.ResponseWriter, *http.Request) er
 		"POST /v1/score":            s.score,
 		"POST /models/{name}":       s.infer,
 		"POST /{$}":                 s.infer,
+
+		// Hugging Face's clients append the path of a chat to the URL of a model.
+		"POST /models/{name}/v1/chat/completions": s.complete,
 	}
 }
 

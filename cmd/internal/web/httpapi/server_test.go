@@ -250,7 +250,7 @@ func TestBadRequests(t *testing.T) {
 		{"v1/classify", `{"adapter":"cb","inputs":[3]}`, 400, "input 0: found 3, want a text"},
 		{"v1/classify", `{"adapter":"cb","task":"wic","inputs":["a"]}`, 400, "cb, rte"},
 		{"v1/classify", `{"adapter":"free","inputs":["a"]}`, 400, "no labels"},
-		{"v1/generate", `{"adapter":"free","inputs":["a"],"max_new_tokens":5}`, 400, "want 1 to 4"},
+		{"v1/generate", `{"adapter":"free","inputs":["a"],"max_new_tokens":-1}`, 400, "want at least 1"},
 		{"v1/score", `{"adapter":"cb","inputs":["a"]}`, 400, "no targets"},
 		{"v1/completions", `{"model":"cb","prompt":"a","temperature":-1}`, 400, "temperature is -1, want more than 0"},
 		{"v1/generate", `{"adapter":"cb","inputs":["a"],"top_k":3}`, 400, "require do_sample"},
