@@ -18,6 +18,7 @@ import (
 
 	"github.com/dptune/dpt/internal/kernels"
 	"github.com/dptune/dpt/internal/numeric"
+	"github.com/dptune/dpt/internal/sysmem"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/engine"
@@ -237,6 +238,10 @@ func newBackbone(name string, arch nn.Architecture, w nn.Weights, opt Options) (
 	b := &Backbone{name: name, why: why, eng: eng, device: device, opt: opt, arch: arch, info: Describe(arch, w)}
 	if f, ok := arch.(nn.FineTunable); ok {
 		b.layout = f.Layout(w)
+	}
+
+	if ckpt, isFile := w.(*checkpoint.Model); isFile && device == nil {
+		warnIfTooLarge(ckpt, b.info, opt, sysmem.Available())
 	}
 
 	weights := &collectingWeights{Weights: w}

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/tokenizer"
@@ -68,14 +69,39 @@ func TestFewUnknownCharactersAreAMinorFinding(t *testing.T) {
 		return log.String()
 	}
 
-	few := logOf("1 2,a\n2 3,b\n")
+	few := logOf("1 2,4\n2 3,5\n")
 	assert.Contains(t, few, `see dpt data preview" unknown_tokens=2`)
 	assert.NotContains(t, few, "contain unknown tokens")
-	assert.Contains(t, logOf("1 2,a\n3 4,b\n"), "use a model whose tokenizer covers it")
+	assert.Contains(t, logOf("1 2,4\n3 4,5\n"), "use a model whose tokenizer covers it")
+}
+
+func TestUnwritableTargetsAreRefused(t *testing.T) {
+	quiet := slog.New(slog.DiscardHandler)
+	_, err := Load(settingsWithoutLetters(t, "1,天气\n2,好冷\n"), quiet)
+	assert.ErrorContains(t, err, "2 of 2 checked targets")
+	assert.ErrorContains(t, err, "google/byt5-small")
+
+	_, err = Load(settingsWithoutLetters(t, "1,天气\n2,4\n"), quiet)
+	assert.NoError(t, err, "only half of the targets lose their text")
+}
+
+func TestLosesText(t *testing.T) {
+	tok, err := tokenizer.Open(testutil.DataPath(t, "t5-tokenizer"))
+	require.NoError(t, err)
+	for text, want := range map[string]bool{
+		"今天天气好冷":                   true,
+		"Сегодня очень холодно":    true,
+		"आज बहुत ठंड है":           true,
+		"El niño come una manzana": false,
+		`{"a": {"b": "<c>"}}`:      false,
+		"":                         false,
+	} {
+		assert.Equal(t, want, losesText(tok, text), text)
+	}
 }
 
 func TestUnsupportedTokenizerOption(t *testing.T) {
-	s := settingsWithoutLetters(t, "1,a\n2,b\n")
+	s := settingsWithoutLetters(t, "1,3\n2,4\n")
 	testutil.WriteFile(t, filepath.Join(s.Tokenizer, tokenizer.ConfigFile), []byte(`{"split_special_tokens": true}`))
 
 	_, err := Load(s, slog.New(slog.DiscardHandler))
