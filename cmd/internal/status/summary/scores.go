@@ -170,6 +170,8 @@ func warnIfNoGain(w io.Writer, best dataset.Metrics, baselines []scoreRow, res *
 		fmt.Fprintf(w, "Warning: the best %s does not beat the %s.\n", m.Name, b.name)
 		fitsHead := spec.FitExamples() > 0
 		switch {
+		case hasSeenItsTasks(spec) && !beatsUntuned(m, baselines):
+			fmt.Fprintln(w, "This T5 saw SuperGLUE's training sets in pretraining, so an adapter has little to add.")
 		case fitsHead && majority && share >= imbalancedShare && !spec.WeightsClasses():
 			fmt.Fprintln(w, "The classes are imbalanced. Try --class-weights balanced, or add rare examples.")
 		case spec.OnlyFitsHead(): // The fit has converged, and has no learning rate.
