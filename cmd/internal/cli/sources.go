@@ -57,6 +57,12 @@ func (c *Command) readSources() error {
 	return c.readFile(c.config)
 }
 
+// Overrides reports whether a flag is on the command line while a conflicting one has only been set by
+// its variable. The command line takes precedence, as --cpu does on a machine that exports DPT_GPU.
+func (c *Command) Overrides(name, other string) bool {
+	return c.typed[name] && c.fromEnvironment[other] != ""
+}
+
 // environmentNote names the variables behind the flags and values that an error's message mentions,
 // or is empty. The message alone would puzzle a user who has typed neither.
 func (c *Command) environmentNote(message string) (note string) {

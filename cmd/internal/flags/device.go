@@ -40,7 +40,9 @@ func (f *Device) Options(cmd *cli.Command) (model.Options, error) {
 		Device: model.Auto, Engine: f.engine, DType: f.dtype, Threads: f.threads, MaxMemory: int64(f.memory) << 20,
 	}
 	switch {
-	case f.cpu && f.gpu >= 0:
+	case f.cpu && f.gpu >= 0 && cmd.Overrides("gpu", "cpu"):
+		o.Device = model.GPU(f.gpu)
+	case f.cpu && f.gpu >= 0 && !cmd.Overrides("cpu", "gpu"):
 		return o, cmd.Usagef("--gpu %d and --cpu are mutually exclusive", f.gpu)
 	case f.cpu:
 		o.Device = model.CPU

@@ -31,3 +31,15 @@ func TestDeviceOptions(t *testing.T) {
 		assert.Errorf(t, err, "%s was accepted", args)
 	}
 }
+
+func TestCPUFlagOverridesTheGPUVariable(t *testing.T) {
+	t.Setenv("DPT_GPU", "0")
+	var f Device
+	cmd := cli.NewCommand("test", "", "")
+	f.Bind(cmd.Group("Engine"))
+	require.NoError(t, cmd.Parse([]string{"--cpu"}))
+
+	o, err := f.Options(cmd)
+	require.NoError(t, err)
+	assert.Equal(t, model.CPU, o.Device)
+}

@@ -39,12 +39,7 @@ func (f *HTTP) Check(cmd *cli.Command, credentials security.Credentials) error {
 	}
 
 	if f.addr == "" {
-		for _, name := range []string{"http-plain", "http-pprof"} {
-			if cmd.Changed(name) {
-				return cmd.Usagef("--%s requires --http", name)
-			}
-		}
-		return nil
+		return cmd.Refuse("without --http", "http-plain", "http-pprof")
 	}
 
 	if f.plain {

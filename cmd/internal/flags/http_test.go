@@ -19,7 +19,7 @@ func TestHTTPCheck(t *testing.T) {
 		{[]string{"--http", ":9090", "--http-plain"}, ""},
 		{[]string{"--http", ":9090", "--insecure"}, ""},
 		{[]string{"--http", ":9090"}, "--http :9090: non-loopback address without TLS"},
-		{[]string{"--http-plain"}, "--http-plain requires --http"},
+		{[]string{"--http-plain"}, "--http-plain has no effect without --http"},
 	} {
 		var f HTTP
 		var securityFlags security.Flags

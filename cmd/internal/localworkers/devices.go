@@ -1,6 +1,7 @@
 package localworkers
 
 import (
+	"cmp"
 	"errors"
 	"runtime"
 	"strconv"
@@ -34,13 +35,10 @@ func (d *Devices) Bind(g *cli.Group) {
 // Check validates the flags and defaults *nodes to the number of GPUs. local reports whether the
 // command starts workers.
 func (d *Devices) Check(cmd *cli.Command, nodes *int, local bool) error {
-	for _, f := range []struct{ name, workerFlag string }{
-		{"gpus", "gpu N"}, {"dtype", "dtype"}, {"engine", "engine"}, {"threads", "threads"},
-	} {
-		if !local && cmd.Changed(f.name) {
-			return cmd.Usagef("--%s applies only to local workers; pass --%s to each dpt-worker instead",
-				f.name, f.workerFlag)
-		}
+	if !local {
+		return cmp.Or(
+			cmd.Refuse("without local workers; pass --gpu N to each dpt-worker instead", "gpus"),
+			cmd.Refuse("without local workers; pass it to each dpt-worker instead", "dtype", "engine", "threads"))
 	}
 
 	switch {

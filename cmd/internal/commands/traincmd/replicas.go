@@ -47,10 +47,8 @@ func dnsName(v string) error {
 // findPeers expands --peers-dns into a peer list and defaults the ID to the host name.
 func (o *options) findPeers(cmd *cli.Command, hostname func() (string, error)) error {
 	switch {
-	case o.peersDNS == "" && cmd.Changed("replicas"):
-		return cmd.Usagef("--replicas requires --peers-dns")
 	case o.peersDNS == "":
-		return nil
+		return cmd.Refuse("without --peers-dns", "replicas")
 	case len(o.peers) > 0:
 		return cmd.Usagef("--peers and --peers-dns are mutually exclusive")
 	}
@@ -87,12 +85,7 @@ func (o *options) findPeers(cmd *cli.Command, hostname func() (string, error)) e
 // replication sets cfg.Replication from the flags, unless there are no peers.
 func (o *options) replication(cmd *cli.Command, cfg *coordinator.Config) error {
 	if len(o.peers) == 0 {
-		for _, f := range []string{"id", "raft-listen", "join", "election-timeout"} {
-			if cmd.Changed(f) {
-				return cmd.Usagef("--%s requires --peers", f)
-			}
-		}
-		return nil
+		return cmd.Refuse("without --peers", "id", "raft-listen", "join", "election-timeout")
 	}
 
 	if o.id == "" {

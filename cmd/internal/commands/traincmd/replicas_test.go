@@ -54,7 +54,7 @@ func TestPeersByDNS(t *testing.T) {
 		{"--peers-dns coord:7071", "", "", "", "want a DNS name such as dpt-coord, without a port"},
 		{"--peers-dns 10.0.0.1", "", "", "", "want a DNS name"},
 		{"--peers-dns coord --peers a=b:1", "", "", "", "--peers and --peers-dns are mutually exclusive"},
-		{"--replicas 3", "", "", "", "--replicas requires --peers-dns"},
+		{"--replicas 3", "", "", "", "--replicas has no effect without --peers-dns"},
 	} {
 		var (
 			cfg coordinator.Config
