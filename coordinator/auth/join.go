@@ -100,6 +100,9 @@ func (m *Member) join(ctx context.Context) error {
 		message := "cannot join the cluster yet; retrying"
 		remedy := dial.NoCoordinatorRemedy
 		delay := joinRetry
+		if dial.IsStalled(err) {
+			remedy = dial.StalledRemedy
+		}
 		if _, wrongClock := errors.AsType[*ClockError](err); wrongClock {
 			message = "the clock of this machine or of the coordinator is wrong; retrying"
 			remedy = "synchronize the clocks, for example with NTP"

@@ -20,10 +20,12 @@ import (
 
 	"github.com/cenkalti/backoff/v5"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
 
 	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/coordpb"
@@ -280,13 +282,17 @@ func (c *Client) send(ctx context.Context, r route, req request) error {
 		ctx = coordpb.Relayed(ctx)
 	}
 
-	conn, err := dial.Client(r.name, lingering(r.connect), grpc.WithTransportCredentials(c.cfg.Credentials),
+	handshake := &dial.Handshake{TransportCredentials: c.cfg.Credentials}
+	conn, err := dial.Client(r.name, lingering(r.connect), grpc.WithTransportCredentials(handshake),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxResponseBytes)),
 		grpc.WithUnaryInterceptor(c.learnEndpoints),
 		// Without keepalives, a stream from a host that lost power would block forever.
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: keepaliveInterval, Timeout: keepaliveInterval}))
 	if err == nil {
 		err = req(ctx, conn)
+	}
+	if status.Code(err) == codes.DeadlineExceeded {
+		err = handshake.Explain(err)
 	}
 
 	if err != nil {

@@ -18,7 +18,10 @@ type Error struct {
 
 func (e *Error) Error() string {
 	text := fmt.Sprintf("coordinator %s: %s", e.Addr, dial.Reason(e.Err))
-	if dial.IsUnreachable(e.Err) {
+	switch {
+	case dial.IsStalled(e.Err):
+		text += "; " + dial.StalledRemedy
+	case dial.IsUnreachable(e.Err):
 		text += "; check the address and that the coordinator is running"
 	}
 	return text

@@ -145,6 +145,10 @@ func examineReplica(machine string, err error, p *peer.Peer) finding {
 
 	switch {
 	case err == nil:
+	case dial.IsStalled(err):
+		found.detail = reason
+		found.remedy = dial.StalledRemedy
+		return found
 	case p.Addr == nil && strings.Contains(reason, "refused"):
 		found.detail = reason
 		found.remedy = "start dpt-coord with a reachable --listen address"

@@ -55,6 +55,24 @@ func (o *addressResolver) findAddr(ctx context.Context, listening net.Addr, coor
 	}
 }
 
+// followRoute returns a [worker.Config.Readvertise] that combines the local IP of each session with
+// the port of a wildcard listener, or nil for any other listener. It keeps the first address if peers
+// could not use that IP, because it is a loopback address or checkHost rejects it.
+func followRoute(listening net.Addr, first string, checkHost func(host string) error) func(net.Addr) string {
+	wildcard, ok := listening.(*net.TCPAddr)
+	if !ok || !wildcard.IP.IsUnspecified() {
+		return nil
+	}
+
+	return func(local net.Addr) string {
+		route, ok := local.(*net.TCPAddr)
+		if !ok || route.IP.IsLoopback() || checkHost(route.IP.String()) != nil {
+			return first
+		}
+		return (&net.TCPAddr{IP: route.IP, Zone: route.Zone, Port: wildcard.Port}).String()
+	}
+}
+
 // awaitName waits up to advertiseTimeout for the advertised host to resolve, so that peers
 // can connect. It fails only if ctx is done.
 func (o *addressResolver) awaitName(ctx context.Context, advertise string) error {

@@ -73,6 +73,25 @@ func TestFindAddrStops(t *testing.T) {
 	assert.Same(t, why, o.awaitName(ctx, "w.test:1"))
 }
 
+func TestFollowRoute(t *testing.T) {
+	const first = "10.0.0.1:7"
+	on := func(ip string) net.Addr { return &net.TCPAddr{IP: net.ParseIP(ip), Port: 7} }
+	checkHost := func(host string) error {
+		if host == "10.0.0.3" {
+			return errors.New("the certificate is for another host")
+		}
+		return nil
+	}
+
+	readvertise := followRoute(on("::"), first, checkHost)
+	for local, want := range map[string]string{
+		"10.0.0.2": "10.0.0.2:7", "fd00::2": "[fd00::2]:7", "127.0.0.1": first, "10.0.0.3": first,
+	} {
+		assert.Equal(t, want, readvertise(&net.TCPAddr{IP: net.ParseIP(local), Port: 50000}), local)
+	}
+	assert.Nil(t, followRoute(on("10.0.0.1"), first, checkHost), "a listener on one address")
+}
+
 func TestAwaitName(t *testing.T) {
 	var log testutil.Output
 	o := resolver(&log, resolvesAfter(1))

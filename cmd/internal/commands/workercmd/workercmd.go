@@ -210,11 +210,13 @@ func (f *workerFlags) run(
 
 	resolver := addressResolver{logger: logger}
 	advertise := f.advertise
+	var readvertise func(net.Addr) string
 	if advertise == "" {
 		advertise, err = resolver.findAddr(ctx, listener.Addr(), f.endpoints.Addrs())
 		if err != nil {
 			return err
 		}
+		readvertise = followRoute(listener.Addr(), advertise, secure.ForPeer(auth.Worker).CheckHost)
 	}
 
 	if host, _, err := net.SplitHostPort(advertise); err == nil {
@@ -240,7 +242,7 @@ func (f *workerFlags) run(
 
 	return worker.Run(ctx, worker.Config{
 		Coordinators: f.coord, Endpoints: f.endpoints, ID: cmp.Or(f.id, newID()),
-		Listener: listener, Advertise: advertise, Model: modelDir, WaitTimeout: f.waitTimeout,
+		Listener: listener, Advertise: advertise, Readvertise: readvertise, Model: modelDir, WaitTimeout: f.waitTimeout,
 		Cache: f.modelCache(logger), SlowDownload: func(path string) { logger.Warn(slowDownloadAdvice(path)) },
 		Options: options, Version: cli.Version(), Logger: logger, Observer: joinObserver{observer, &f.joined},
 		Credentials: worker.Credentials{
