@@ -20,6 +20,8 @@ const (
 	// wantedEvaluations is the number of evaluations below which the sample shrinks before there are
 	// fewer of them, because early stopping and the choice of the best state need several.
 	wantedEvaluations = 4
+	// dominantEvalRatio is how many times as long as its training a job may evaluate without a warning.
+	dominantEvalRatio = 3
 )
 
 // evalDemand describes the evaluations that a job would run without a budget. Examples are counted
@@ -100,27 +102,54 @@ func (l *loader) evalBudget() int {
 	return int(trained * evalShare / (1 - evalShare) / evalCost)
 }
 
+// weighEvaluations sets DominantEvalExamples.
+func (l *loader) weighEvaluations() error {
+	// A sample would save little on a small split, and a fitted head has no steps to compare with.
+	canShrink := l.Eval.usefulSample(l.smallestSample()) != l.Eval && l.settings.MaxEvalSamples == 0
+	if !canShrink || l.Spec.OnlyFitsHead() {
+		return nil
+	}
+
+	_, examples := l.EvalWorkload()
+	asLongAsTraining := float64(l.evalBudget()) * (1 - evalShare) / evalShare
+	if float64(examples) > dominantEvalRatio*asLongAsTraining {
+		l.DominantEvalExamples = examples
+	}
+	return nil
+}
+
+// smallestSample returns the size per task of the smallest useful sample.
+func (l *loader) smallestSample() int {
+	smallest := minEvalExamples
+	for _, split := range l.Eval.Splits {
+		smallest = max(smallest, dataset.SamplePerClass*len(split.Task.LabelNames()))
+	}
+	return smallest
+}
+
+// usefulSample is like sample, but returns s unless that is much larger.
+func (s *EvalSet) usefulSample(n int) *EvalSet {
+	return s.sample(sampleOf(s.largestSplit(), n))
+}
+
+// largestSplit returns the most scored examples of any task.
+func (s *EvalSet) largestSplit() (examples int) {
+	for _, split := range s.Splits {
+		examples = max(examples, split.Scored())
+	}
+	return examples
+}
+
 // planEvaluations returns the size and the number of the job's evaluations. The count is zero if
 // the settings have an interval of their own.
 func (l *loader) planEvaluations() evalPlan {
 	s := l.settings
 	tasks := len(l.Eval.Splits)
 	demand := evalDemand{
-		sample: s.EvalSample, smallest: minEvalExamples, untuned: l.Untuned != nil,
+		examples: l.Eval.largestSplit(), sample: s.EvalSample, smallest: l.smallestSample(), untuned: l.Untuned != nil,
 		count: int(min(s.EvalCount, l.Spec.Steps)),
 	}
-	for _, split := range l.Eval.Splits {
-		demand.examples = max(demand.examples, split.Scored())
-		demand.smallest = max(demand.smallest, dataset.SamplePerClass*len(split.Task.LabelNames()))
-	}
 
-	// A fitted head has no steps to weigh its only evaluation against.
-	budget := l.evalBudget() / tasks
-	isShortTrial := sampleOf(demand.examples, max(budget, minEvalExamples)) < demand.examples
-	if isShortTrial && s.MaxEvalSamples == 0 && !l.Spec.OnlyFitsHead() {
-		l.logger.Info("scoring the whole split takes long beside this job's training; for a quick trial, pass "+
-			"--max-eval-samples 100", "examples", l.Eval.Len())
-	}
 	if s.EvalEvery != 0 || s.EvalCount == 0 {
 		return evalPlan{sample: sampleOf(demand.examples, demand.sample)}
 	}
@@ -131,7 +160,7 @@ func (l *loader) planEvaluations() evalPlan {
 			demand.extra++
 		}
 	}
-	return demand.within(budget)
+	return demand.within(l.evalBudget() / tasks)
 }
 
 // scheduleEvaluations chooses the evaluated examples and steps, and applies Settings.AutoStop.
@@ -141,6 +170,10 @@ func (l *loader) scheduleEvaluations() (err error) {
 	l.Eval = l.Eval.sample(s.MaxEvalSamples)
 	if l.Untuned != nil {
 		l.Untuned = l.Untuned.sample(s.MaxEvalSamples)
+		l.UntunedSample = l.Untuned.usefulSample(l.smallestSample())
+	}
+	if l.UntunedSample != l.Untuned {
+		spec.UntunedSample = l.UntunedSample.Len()
 	}
 	spec.EvalExamples = l.Eval.Len()
 	if l.Eval.sampled {

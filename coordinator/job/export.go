@@ -146,6 +146,7 @@ func metadataOf(spec Spec, step ids.Step) (map[string]string, error) {
 	if spec.WindowLength > 0 {
 		metadata[adapter.WindowLengthKey] = fmt.Sprint(spec.WindowLength)
 	}
+	recordTraining(metadata, spec, tasks[0])
 	metadata["step"] = fmt.Sprint(step)
 	metadata["seed"] = fmt.Sprint(spec.Seed)
 	return metadata, nil

@@ -49,11 +49,12 @@ func (h *Handle) plan(ctx context.Context, call *Call) (*StepPlan, error) {
 // SetName selects one of a job's evaluation sets.
 type SetName string
 
-// These name Job.Eval, Job.Periodic and Job.Untuned.
+// These name Job.Eval, Job.Periodic, Job.Untuned and Job.UntunedSample.
 const (
-	FullSet     SetName = "full"
-	PeriodicSet SetName = "periodic"
-	UntunedSet  SetName = "untuned"
+	FullSet          SetName = "full"
+	PeriodicSet      SetName = "periodic"
+	UntunedSet       SetName = "untuned"
+	UntunedSampleSet SetName = "untuned sample"
 )
 
 // TokenizedSet holds an evaluation set as workers receive it. The caller must not modify it.

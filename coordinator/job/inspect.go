@@ -71,6 +71,8 @@ type SavedAdapter struct {
 	FineTuned  bool   // FineTuned is set for a whole model, which is not an adapter.
 	LinearHead bool
 	Task       *SavedTask // Task is nil for an adapter of another tool, which records none.
+	// Optimizer is nil if neither the adapter nor its run records it.
+	Optimizer *SavedOptimizer `json:",omitempty"`
 }
 
 // QueryPrefix precedes each input of the E5 encoders.
@@ -87,6 +89,8 @@ type SavedTask struct {
 	HasPrefix bool
 	// Labels is a digest, because a description may be sent to clients that cannot read the adapter.
 	Labels string
+	// Classes holds the labels themselves if columns defined the task.
+	Classes []dataset.Label `json:",omitempty"`
 }
 
 // HasLabelsOf reports whether both tasks have the same labels in the same order, or none.
@@ -202,6 +206,7 @@ func inspectAdapter(roots fsutil.Roots, path string) (*SavedAdapter, error) {
 		Model:      hub.NameOf(file.BaseModel()),
 		FineTuned:  file.FineTuned,
 		LinearHead: file.Head != nil,
+		Optimizer:  savedOptimizer(roots, path, file.Metadata),
 	}
 	if tasks != nil {
 		first := tasks[0]
@@ -211,6 +216,9 @@ func inspectAdapter(roots fsutil.Roots, path string) (*SavedAdapter, error) {
 			HasQueryPrefix: strings.HasPrefix(first.Config().Source, QueryPrefix),
 			HasPrefix:      hasPrefix(first),
 			Labels:         labelsDigest(first),
+		}
+		if first.Name() == dataset.Custom {
+			saved.Task.Classes = first.Config().Labels
 		}
 	}
 	return saved, nil

@@ -24,6 +24,9 @@ type Info struct {
 	Results []string
 	// Sampled is set if the best state is chosen on a sample of the evaluation split.
 	Sampled bool
+	// DominantEvalExamples counts the examples of all evaluations if they cost far more than the
+	// training, and the user has not limited them. It is zero otherwise.
+	DominantEvalExamples int64
 	// Notices holds what loading has logged, such as the job's length and warnings about the data,
 	// for a client that cannot read the coordinator's log.
 	Notices []LogRecord
@@ -45,17 +48,18 @@ type Info struct {
 // The exported fields are immutable after loading. Plan is safe for concurrent use.
 type Job struct {
 	Info
-	Adapter     *adapter.Adapter
-	Model       nn.Info
-	ModelConfig []byte         // ModelConfig is the content of config.json.
-	Layout      []nn.Parameter // Layout is set only for full fine-tuning.
-	Tokenizer   tokenizer.Tokenizer
-	Tasks       []dataset.Task
-	Eval        *EvalSet     // Eval is empty without evaluation. See also Spec.MaxEvalSamples.
-	Periodic    *EvalSet     // Periodic is Eval, or the sample of it on which the best state is chosen.
-	Untuned     *EvalSet     // Untuned is the input of the untuned baseline, or nil.
-	Initial     *optim.State // Initial is the trainer state at step 0.
-	InitPath    string       // InitPath is the adapter from which that state was read, or empty.
+	Adapter       *adapter.Adapter
+	Model         nn.Info
+	ModelConfig   []byte         // ModelConfig is the content of config.json.
+	Layout        []nn.Parameter // Layout is set only for full fine-tuning.
+	Tokenizer     tokenizer.Tokenizer
+	Tasks         []dataset.Task
+	Eval          *EvalSet     // Eval is empty without evaluation. See also Spec.MaxEvalSamples.
+	Periodic      *EvalSet     // Periodic is Eval, or the sample of it on which the best state is chosen.
+	Untuned       *EvalSet     // Untuned is the input of the untuned baseline, or nil.
+	UntunedSample *EvalSet     // UntunedSample is Untuned, or the sample of it that is scored before training.
+	Initial       *optim.State // Initial is the trainer state at step 0.
+	InitPath      string       // InitPath is the adapter from which that state was read, or empty.
 
 	started bool // started is set if the job has been loaded before; see [Reload].
 

@@ -75,6 +75,7 @@ func loadIn(roots fsutil.Roots, s Settings, started bool, trained *Trained, logg
 		l.resolveSpec,
 		l.specifyEvaluation,
 		l.skipUntuned,
+		l.weighEvaluations,
 		l.readExportedFiles,
 		l.readAdapterFiles,
 		l.nameResults,
@@ -295,7 +296,9 @@ func (l *loader) specifyEvaluation() error {
 func (l *loader) skipUntuned() error {
 	if l.settings.SkipUntuned {
 		l.Untuned = nil
+		l.UntunedSample = nil
 		l.Spec.UntunedTemplate = ""
+		l.Spec.UntunedSample = 0
 	}
 	return nil
 }

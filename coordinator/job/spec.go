@@ -12,6 +12,7 @@ import (
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/internal/strictjson"
 	"github.com/dptune/dpt/model/optim"
+	"github.com/dptune/dpt/model/prompt"
 )
 
 // Spec holds every resolved value that determines a job's result. Within one numerics class, equal
@@ -63,8 +64,11 @@ type Spec struct {
 	StopAfter     int64  `json:"stop_after,omitempty"`
 	MetricForBest string `json:"metric_for_best,omitempty"`
 	// UntunedTemplate is the template of the untuned baseline, or empty if there is none.
-	UntunedTemplate string      `json:"untuned_template,omitempty"`
-	TaskConfigs     TaskConfigs `json:"task_descriptions,omitempty"`
+	UntunedTemplate string `json:"untuned_template,omitempty"`
+	// UntunedSample is the number of examples on which that baseline is scored before training, if the
+	// others follow after it.
+	UntunedSample int         `json:"untuned_sample,omitempty"`
+	TaskConfigs   TaskConfigs `json:"task_descriptions,omitempty"`
 
 	AdapterConfig
 	OptimizerConfig
@@ -131,6 +135,9 @@ func (s Spec) StepKind(t ids.Step) coordpb.StepKind {
 	}
 	return coordpb.StepKind_STEP_KIND_GRADIENT
 }
+
+// ContinuesAdapter reports whether the state of step 0 is that of an initial adapter.
+func (s Spec) ContinuesAdapter() bool { return s.InitFrom == prompt.InitFile }
 
 // OnlyFitsHead reports whether the job ends after the step that fits its head.
 func (s Spec) OnlyFitsHead() bool { return s.FitExamples() > 0 && s.Steps == 1 }

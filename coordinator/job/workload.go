@@ -24,17 +24,26 @@ func (l *loader) logWorkload() error {
 }
 
 // EvalWorkload returns the number of evaluations of a job that runs all its steps, and the total
-// number of their examples. Both include the untuned baseline and the final pass over the split.
+// number of their examples. Both include the untuned baseline and the final passes over the split.
 func (j *Job) EvalWorkload() (evaluations, examples int64) {
 	evaluations = j.Spec.PeriodicEvaluations()
 	examples = evaluations * int64(j.Periodic.Len())
-	if j.Untuned != nil {
+	add := func(set *EvalSet) {
 		evaluations++
-		examples += int64(j.Untuned.Len())
+		examples += int64(set.Len())
+	}
+
+	if j.Untuned != nil {
+		add(j.Untuned)
+	}
+	if j.Spec.UntunedSample > 0 {
+		add(j.UntunedSample)
 	}
 	if j.Sampled {
-		evaluations++
-		examples += int64(j.Eval.Len())
+		add(j.Eval)
+	}
+	if j.Sampled && j.Spec.EvalFirst { // The best state is compared with the initial one.
+		add(j.Eval)
 	}
 	return evaluations, examples
 }

@@ -3,7 +3,6 @@ package resolver_test
 import (
 	"fmt"
 	"path/filepath"
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -97,7 +96,8 @@ func TestEvaluationTakesAQuarterOfTheTime(t *testing.T) {
 		}
 		assert.LessOrEqual(t, evaluating/(evaluating+training), 0.26, "%d steps", steps)
 		assert.Equal(t, 3000, j.Spec.EvalExamples, "%d steps", steps)
-		assert.Equal(t, steps < 1000, strings.Contains(fmt.Sprint(j.Notices), "--max-eval-samples"), "%d steps", steps)
+		assert.Equal(t, steps == 40, j.DominantEvalExamples > 0, "%d steps", steps)
+		assert.Equal(t, 100, j.UntunedSample.Len(), "%d steps", steps)
 	}
 }
 

@@ -1,6 +1,8 @@
 package resolver
 
 import (
+	"slices"
+
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model/adapter"
@@ -79,4 +81,39 @@ func (r *resolver) inheritedHead() candidate[string] {
 		return when(task.LabelNames() != nil, because(job.HeadLinear, FromInitialAdapter))
 	}
 	return when(!task.MultiLabel(), because(job.HeadLM, FromInitialAdapter))
+}
+
+// inheritedOptimizer returns the optimizer that trained the adapter, or nil if the job has another
+// method or kind of head. Another optimizer or rate can erase within a few steps what it has learned.
+func (r *resolver) inheritedOptimizer() *job.SavedOptimizer {
+	if r.initial == nil || r.initial.Method != r.Method || r.initial.LinearHead != (r.Head == job.HeadLinear) {
+		return nil
+	}
+	return r.initial.Optimizer
+}
+
+// scoresInitial reports whether the initial adapter can predict the job's answers. A linear head that
+// it lacks, or has for other labels, starts from zero.
+func (r *resolver) scoresInitial() bool {
+	if r.initial == nil {
+		return false
+	}
+	keepsHead := r.initial.LinearHead && r.initial.Task != nil && r.initial.Task.HasLabelsOf(r.tasks[0])
+	return r.Head != job.HeadLinear || keepsHead
+}
+
+// inheritLabels gives a task the labels of the initial adapter, if its rows have only some of them. A few
+// new rows rarely have every class, and the adapter would otherwise lose its head and those classes.
+func inheritLabels(config *dataset.TaskConfig, initial *job.SavedAdapter) (inherited bool) {
+	if initial == nil || initial.Task == nil || config.LabelVectors {
+		return false
+	}
+
+	classes := initial.Task.Classes
+	isNew := func(label dataset.Label) bool { return !slices.Contains(classes, label) }
+	if len(config.Labels) == 0 || len(config.Labels) >= len(classes) || slices.ContainsFunc(config.Labels, isNew) {
+		return false
+	}
+	config.Labels = slices.Clone(classes)
+	return true
 }

@@ -85,6 +85,10 @@ func (l Loader) Load(ctx context.Context, request Request) (*Resolved, error) {
 		if err != nil {
 			return nil, err
 		}
+		if inherited := inheritLabels(&inputs.Task.Config, inputs.Initial); inherited {
+			l.logger().Info("the data has only some of the initial adapter's labels; keeping all of them",
+				"labels", len(inputs.Task.Config.Labels))
+		}
 	}
 
 	model := firstThatApplies(modelCandidates(request, inputs.Task, inputs.Initial))

@@ -53,8 +53,9 @@ type Request struct {
 	// defaults to "query: " for E5, and otherwise to none.
 	SourcePrefix *string
 
-	// Init is a run directory or an adapter, local or on the hub, to start from. Its method and sizes
-	// become the defaults. Without it, the adapter is new.
+	// Init is a run directory or an adapter, local or on the hub, to start from. Its method, sizes,
+	// optimizer and learning rate become the defaults, and it is the result unless training improves on
+	// it. Without it, the adapter is new.
 	Init string
 	// Method is "dpt", "pt", "respt", "svd", "lora", "head" or "ft". It defaults to "dpt", or to "head"
 	// for an encoder with few or long texts.
@@ -125,7 +126,7 @@ type Request struct {
 	// EvalEvery is in steps, with 0 for every epoch and -1 for never. It defaults to at most ten
 	// evaluations; every epoch.
 	EvalEvery *int64
-	// EvalFirst also evaluates before the first step. It defaults to false, except in [Demo].
+	// EvalFirst also evaluates before the first step. It defaults to true with Init and in [Demo].
 	EvalFirst *bool
 	// EvalSplit is "val", the default, or "train".
 	EvalSplit string

@@ -314,9 +314,19 @@ var stepSettings = []string{
 func (r *resolver) resolveOptimizer() {
 	request := r.request
 
-	r.Optimizer = pick(r, "optimizer", chosen(request.Optimizer), r.defaultOptimizer())
-	r.LR = pick(r, "lr", chosenOptional(request.LR), r.defaultLearningRate())
-	r.HeadLR = pick(r, "head-lr", chosen(request.HeadLR), r.defaultHeadLearningRate())
+	saved := cmp.Or(r.inheritedOptimizer(), &job.SavedOptimizer{})
+	r.Optimizer = pick(r, "optimizer",
+		chosen(request.Optimizer),
+		when(saved.Name != "", because(saved.Name, FromInitialAdapter)),
+		r.defaultOptimizer())
+	r.LR = pick(r, "lr",
+		chosenOptional(request.LR),
+		when(saved.Name == r.Optimizer, because(saved.LR, FromInitialAdapter)), // A rate suits only its optimizer.
+		r.defaultLearningRate())
+	r.HeadLR = pick(r, "head-lr",
+		chosen(request.HeadLR),
+		when(saved.HeadLR > 0 && !r.NeedsHead(), because(saved.HeadLR, FromInitialAdapter)),
+		r.defaultHeadLearningRate())
 
 	r.Warmup = pick(r, "warmup", chosenOptional(request.Warmup), because(r.Warmup, FromDefault))
 	r.WeightDecay = pick(r, "weight-decay", chosenOptional(request.WeightDecay), because(r.WeightDecay, FromDefault))
@@ -380,7 +390,10 @@ func (r *resolver) resolveEvaluation() {
 	r.MaxEvalSamples = pick(r, "max-eval-samples", chosen(request.MaxEvalSamples))
 	r.FitEvalSamples = r.EvalCount > 0
 
-	r.EvalFirst = pick(r, "eval-first", chosenOptional(request.EvalFirst), because(recipe.evalFirst, recipe.source))
+	r.EvalFirst = pick(r, "eval-first",
+		chosenOptional(request.EvalFirst),
+		when(r.scoresInitial(), because(true, "the initial adapter is a candidate for the result")),
+		because(recipe.evalFirst, recipe.source))
 	r.EvalUntuned = pick(r, "eval-untuned",
 		when(r.Family == job.Encoder, because(false, "an encoder alone predicts nothing")),
 		because(true, FromDefault))
@@ -394,8 +407,10 @@ func (r *resolver) resolveEvaluation() {
 		chosenOptional(request.Patience), when(r.AutoStop, because(recipe.patience, recipe.source)))
 
 	// The head's fit cross-validates, so a job that ends after it can train on all examples.
-	// Cross-validation has no loss and takes no sample, so those settings keep the holdout.
-	needsSplit := r.EvalSplit != "" || r.MaxEvalSamples > 0 || r.MetricForBest == job.MetricLoss
+	// Cross-validation has no loss, takes no sample and cannot score an initial adapter, so those
+	// settings keep the holdout.
+	needsSplit := r.EvalSplit != "" || r.MaxEvalSamples > 0 || r.MetricForBest == job.MetricLoss ||
+		r.EvalFirst && r.scoresInitial()
 	crossValidates := r.OnlyFitsHead() && !needsSplit
 	if crossValidates && r.columnTask != nil && !r.columnTask.NeedsHoldout {
 		r.SkipsHoldout = r.TaskConfigs[0].Holdout

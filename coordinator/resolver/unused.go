@@ -43,7 +43,8 @@ func (r *Resolved) ineffective() map[string]string {
 	if r.OnlyFitsHead() && r.EvalEvery > 0 {
 		reasons["eval-every"] = "the head is evaluated once, after its fit; omit the flag"
 	}
-	if r.OnlyFitsHead() && r.Method == adapter.MethodHead {
+	comparesHeads := r.EvalFirst && r.InitialAdapter != nil && r.InitialAdapter.LinearHead
+	if r.OnlyFitsHead() && r.Method == adapter.MethodHead && !comparesHeads {
 		reasons["init"] = "the fit replaces the initial head; pass its model as --model instead"
 	}
 	if r.Head == job.HeadLinear && !r.EvalUntuned {

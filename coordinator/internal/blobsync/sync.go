@@ -263,7 +263,8 @@ func (s *Sync) get(ctx context.Context, b ids.Blob) error {
 // until the job is loaded.
 func (s *Sync) isLost(b ids.Blob, loaded *job.Handle) (lost bool) {
 	s.opts.Node.View(func(m *fsm.Machine) {
-		needed := m.Blob() == b || m.Best() != nil && m.Best().Blob == b
+		holds := func(state *fsm.Best) bool { return state != nil && state.Blob == b }
+		needed := m.Blob() == b || holds(m.Best()) || holds(m.Initial())
 		known := loaded != nil && loaded.ID == m.JobID()
 		lost = needed && known
 	})

@@ -9,8 +9,8 @@ import (
 // Early stopping is a pure function of the committed evaluations, so all leaders make the same
 // decision.
 
-// Stale returns the number of evaluations since the best one.
-func Stale(evaluations []Evaluation) int { return len(evaluations) - 1 - BestIndex(evaluations) }
+// Stale returns the number of evaluations since the best periodic one.
+func Stale(evaluations []Evaluation) int { return len(evaluations) - 1 - winnerIndex(evaluations) }
 
 // patience returns the number of evaluations without improvement that stop the job, or 0 if early
 // stopping is disabled.

@@ -87,7 +87,8 @@ type Machine struct {
 	// Written by EvaluationCommitted.
 	untuned     *Evaluation
 	evaluations []Evaluation
-	best        *Best   // Nil before the first evaluation.
+	best        *Best   // The winner of the periodic evaluations; nil before the first.
+	initial     *Best   // The state of step 0, without a score; nil unless it was evaluated on a sample.
 	seconds     float64 // Total evaluation time, plus step time from StepCommitted.
 
 	// Written by JobFinished, JobFailed and JobCancelled. At most one is set.
@@ -141,7 +142,7 @@ func (m *Machine) Blob() ids.Blob {
 // Offered returns the pending offer, or nil.
 func (m *Machine) Offered() *Offer { return m.offer }
 
-// Blobs lists the blobs that a replica must keep: the state, the best state, the offered state, and
+// Blobs lists the blobs that a replica must keep: the current, best, initial and offered states, and
 // those of the archived and queued jobs that can be resumed.
 func (m *Machine) Blobs() (list []ids.Blob) {
 	add := func(b ids.Blob) {
@@ -153,6 +154,9 @@ func (m *Machine) Blobs() (list []ids.Blob) {
 	add(m.Blob())
 	if m.best != nil {
 		add(m.best.Blob)
+	}
+	if m.initial != nil {
+		add(m.initial.Blob)
 	}
 
 	// An offered blob is not committed yet, but the leader counts this replica's copy toward the
@@ -201,9 +205,6 @@ func (m *Machine) Numerics() string { return m.numerics }
 // another numerics class have joined it. It returns 0 if none has.
 func (m *Machine) MixedFrom() ids.Step { return m.mixedFrom }
 
-// Best returns the best evaluated state, or nil.
-func (m *Machine) Best() *Best { return m.best }
-
 // Evaluations returns the committed evaluations in order.
 func (m *Machine) Evaluations() []Evaluation { return m.evaluations }
 
@@ -224,13 +225,6 @@ func (m *Machine) Finished() bool { return m.finished }
 
 // Failure returns the job's permanent failure, or nil.
 func (m *Machine) Failure() *Failure { return m.failure }
-
-// BestCompleted reports whether an evaluation of the whole split has replaced the best state's
-// evaluation of a sample.
-func (m *Machine) BestCompleted() bool {
-	completed := func(e Evaluation) bool { return e.Sample != nil && e.Step == m.best.Step }
-	return slices.ContainsFunc(m.evaluations, completed)
-}
 
 // Untuned returns the evaluation of the model without an adapter, or nil.
 func (m *Machine) Untuned() *Evaluation { return m.untuned }

@@ -61,6 +61,10 @@ func (m *Machine) Snapshot() ([]byte, error) {
 		}
 	}
 
+	if i := m.initial; i != nil {
+		snapshot.Initial = &fsmpb.InitialState{State: i.State, Digest: i.Blob.Digest[:], Size: i.Blob.Size}
+	}
+
 	if o := m.offer; o != nil {
 		snapshot.Offered = &fsmpb.StateOffered{
 			Generation: uint64(o.Generation),
@@ -198,6 +202,17 @@ func (m *Machine) Restore(data []byte) error {
 			}
 			restored.best.Blob = ids.Blob{Digest: d, Size: snapshot.BestSize}
 		}
+	}
+
+	if i := snapshot.Initial; i != nil {
+		d, err := ids.DigestOf(i.Digest)
+		if err == nil && i.Size < 0 {
+			err = errors.New("want at least 1")
+		}
+		if err != nil {
+			return fmt.Errorf("snapshot at step %d: initial state, a blob of %d bytes: %w", snapshot.Step, i.Size, err)
+		}
+		restored.initial = &Best{State: i.State, Blob: ids.Blob{Digest: d, Size: i.Size}}
 	}
 
 	if snapshot.Offered != nil {

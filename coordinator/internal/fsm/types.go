@@ -32,7 +32,7 @@ type Evaluation struct {
 	Untuned  bool            `json:"-"`       // The model was evaluated without its adapter.
 	// Probe holds the counts of method svd's rank probe; see prompt.Probe.
 	Probe json.RawMessage `json:"probe,omitempty"`
-	// Report is a dataset.Report. Only the best evaluation has one.
+	// Report is a dataset.Report. Only the candidates for the result have one.
 	Report json.RawMessage `json:"report,omitempty"`
 	// Sample is set if this evaluation of the whole split has replaced one of a sample. It holds this
 	// step's values on that sample.
@@ -100,6 +100,11 @@ func (e Evaluation) Selection() Selection {
 	return Selection{e.Score, e.Loss}
 }
 
+// replaces reports whether e, which covers the whole split, was made to replace the evaluation sampled.
+func (e Evaluation) replaces(sampled Evaluation) bool {
+	return e.Step == sampled.Step && sampled.Sample == nil && e.Selection() == sampled.Selection()
+}
+
 // Baselines holds the metrics that a job's result is compared with. Each is a JSON object of
 // percentages on the evaluation split, or empty if the job has no such baseline.
 type Baselines struct {
@@ -126,33 +131,4 @@ func (e EpochStat) Mean() float64 {
 		return 0
 	}
 	return e.LossSum / float64(e.Tokens)
-}
-
-// Best is the state with the highest evaluation score. Ties go to the lower loss, because a metric
-// over few examples often plateaus while the loss still falls.
-type Best struct {
-	Step  ids.Step
-	Score float64
-	Loss  float64
-	State []byte   // Nil if the state is a blob.
-	Blob  ids.Blob // The zero value if the state is inline.
-}
-
-// BeatenBy reports whether e is better than b; every evaluation is better than nil.
-func (b *Best) BeatenBy(e Evaluation) bool {
-	s := e.Selection()
-	return b == nil || s.Score > b.Score || s.Score == b.Score && s.Loss < b.Loss
-}
-
-// BestIndex returns the index of the evaluation whose state the job keeps, or -1 if there is none.
-func BestIndex(evaluations []Evaluation) int {
-	var best *Best
-	index := -1
-	for i, e := range evaluations {
-		if best.BeatenBy(e) {
-			best = &Best{Score: e.Selection().Score, Loss: e.Selection().Loss}
-			index = i
-		}
-	}
-	return index
 }

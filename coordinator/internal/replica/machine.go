@@ -53,19 +53,20 @@ type Status struct {
 	Failure         *fsm.Failure // Failure is set after a permanent failure.
 	Step            ids.Step     // Step is the last committed step.
 	TotalSteps      ids.Step
-	Evaluated       bool           // Evaluated is set if the state at Step has been evaluated.
-	HasUntuned      bool           // HasUntuned is set once the untuned baseline is committed.
-	Best            *fsm.Best      // Best is nil before the first evaluation.
-	BestCompleted   bool           // BestCompleted is set once a full evaluation has replaced Best's sample.
-	Exhausted       bool           // Exhausted is set if early stopping has triggered.
-	Generation      ids.Generation // Generation is the latest generation of any job.
-	Workers         int            // Workers is the size of that generation.
-	FirstGeneration ids.Generation // FirstGeneration is the last generation before this job.
-	Numerics        string         // Numerics is the job's numerics class, once it is known.
-	MixedFrom       ids.Step       // MixedFrom is the first step with another class, or 0.
-	State           []byte         // State is the trainer state at Step, unless it is a blob.
-	Blob            ids.Blob       // Blob identifies the trainer state if State is nil.
-	Offer           *fsm.Offer     // Offer is the blob that replicas must download, if any.
+	Evaluated       bool            // Evaluated is set if the state at Step has been evaluated.
+	Untuned         *fsm.Evaluation // Untuned is nil until the untuned baseline is committed.
+	Best            *fsm.Best       // Best is nil before the first evaluation.
+	Initial         *fsm.Best       // See fsm.Machine.Initial.
+	Incomplete      *fsm.Best       // See fsm.Machine.Incomplete.
+	Exhausted       bool            // Exhausted is set if early stopping has triggered.
+	Generation      ids.Generation  // Generation is the latest generation of any job.
+	Workers         int             // Workers is the size of that generation.
+	FirstGeneration ids.Generation  // FirstGeneration is the last generation before this job.
+	Numerics        string          // Numerics is the job's numerics class, once it is known.
+	MixedFrom       ids.Step        // MixedFrom is the first step with another class, or 0.
+	State           []byte          // State is the trainer state at Step, unless it is a blob.
+	Blob            ids.Blob        // Blob identifies the trainer state if State is nil.
+	Offer           *fsm.Offer      // Offer is the blob that replicas must download, if any.
 }
 
 // Status returns the current Status. The caller must not change State, Failure and Offer.
@@ -81,9 +82,10 @@ func (n *Node) Status() (s Status) {
 			Step:            m.Step(),
 			TotalSteps:      m.TotalSteps(),
 			Evaluated:       m.Evaluated(m.Step()),
-			HasUntuned:      m.Untuned() != nil,
+			Untuned:         m.Untuned(),
 			Best:            m.Best(),
-			BestCompleted:   m.BestCompleted(),
+			Initial:         m.Initial(),
+			Incomplete:      m.Incomplete(),
 			Exhausted:       m.Exhausted(),
 			Generation:      generation,
 			Workers:         len(members),

@@ -82,8 +82,8 @@ func Bind(cmd *cli.Command) *Flags {
 		DefaultText(fmt.Sprint(defaults.InitStd))
 	g.String(&s.InitText, "init-text", "initialize from the token embeddings of `TEXT`, repeated to the prompt length",
 		cli.NotEmpty).DefaultText("--init-from")
-	g.String(&s.Init, "init", "initialize from `RUN`: a run directory or an adapter, whose model, method and sizes "+
-		"become the defaults").DefaultText("--init-from")
+	g.String(&s.Init, "init", "initialize from `RUN`: a run directory or an adapter, whose model, method, sizes, "+
+		"optimizer and rate become the defaults; it is the result unless training improves on it").DefaultText("--init-from")
 
 	g = f.group("LoRA")
 	g.Int(&s.LoRARank, "lora-r", "set the rank of the updates", notZero).
@@ -215,7 +215,7 @@ func (f *Flags) bindTraining() {
 		"(the task's first metric), mean or loss", cli.NotEmpty).
 		DefaultText("first, or mean for a linear head and recipe demo").Alias("metric-for-best-model")
 	g.Bool(optional(f, "eval-first", &s.EvalFirst, false), "eval-first", "also evaluate before the first step").
-		DefaultText("true for recipe demo")
+		DefaultText("true with --init and for recipe demo")
 	g.Int(optional(f, "patience", &s.Patience, 0), "patience", "stop after `N` consecutive evaluations without "+
 		"improvement; 0 disables early stopping; does not change the learning rate schedule").
 		DefaultText("2 or 3 if recipe standard chooses the length, or else 0")

@@ -128,17 +128,35 @@ func Baselines(j *coordpb.Job) string {
 	if text := metricsText(j.Untuned); text != "" {
 		parts = append(parts, BaselineName(j, Untuned)+": "+text)
 	}
+	if e := InitialEvaluation(j); e != nil {
+		parts = append(parts, Initial+": "+Score(e))
+	}
 	return strings.Join(parts, "; ")
 }
 
-// Untuned names the baseline of the model without an adapter.
-const Untuned = "untuned model"
+// These name the baselines of the model without an adapter, and of the adapter that a job continues.
+const (
+	Untuned = "untuned model"
+	Initial = "initial adapter"
+)
+
+// InitialEvaluation returns the evaluation of the adapter that a job continues, or nil.
+func InitialEvaluation(j *coordpb.Job) *coordpb.JobEvaluation {
+	var spec job.Spec
+	continues := json.Unmarshal(j.GetSpec(), &spec) == nil && spec.ContinuesAdapter()
+	if !continues || len(j.Evaluations) == 0 || j.Evaluations[0].Step != 0 {
+		return nil
+	}
+	return j.Evaluations[0]
+}
 
 // BaselineName adds to the name of a job's baseline if it was scored on a sample. Such a score can
 // differ by several points from that on the whole split.
 func BaselineName(j *coordpb.Job, name string) string {
 	var spec job.Spec
-	if json.Unmarshal(j.GetSpec(), &spec) == nil && spec.MaxEvalSamples > 0 {
+	_ = json.Unmarshal(j.GetSpec(), &spec) // A job that has not started has no spec.
+	awaitsWholeSplit := name == Untuned && spec.UntunedSample > 0 && j.Status != coordpb.StatusFinished
+	if spec.MaxEvalSamples > 0 || awaitsWholeSplit {
 		return name + ", on a sample"
 	}
 	return name

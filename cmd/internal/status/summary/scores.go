@@ -8,6 +8,7 @@ import (
 	"slices"
 	"text/tabwriter"
 
+	"github.com/dptune/dpt/cmd/internal/status/jobview"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
@@ -61,10 +62,13 @@ func writeScores(w io.Writer, res *outputs.Outcome) (err error) {
 	var report dataset.Report
 	for _, e := range res.Evaluations {
 		fitted := res.Settings.StepKind(ids.Step(e.Step)) == coordpb.StepKind_STEP_KIND_FIT
+		isInitialAdapter := e.Step == 0 && res.Settings.ContinuesAdapter()
 		switch {
 		case int64(e.Step) == res.AdapterStep:
 			name := fmt.Sprintf("best (step %d)", e.Step)
-			if res.Settings.OnlyFitsHead() && fitted {
+			if isInitialAdapter {
+				name = "best (" + jobview.Initial + ")"
+			} else if res.Settings.OnlyFitsHead() && fitted {
 				name = "fitted head"
 			} else if fitted {
 				name = "best (fitted head)"
@@ -74,12 +78,16 @@ func writeScores(w io.Writer, res *outputs.Outcome) (err error) {
 			if len(e.Report) > 0 {
 				err = errors.Join(err, json.Unmarshal(e.Report, &report))
 			}
+		case isInitialAdapter:
+			trained = append(trained, rowOf(jobview.Initial, e))
 		case e.Step == 0:
 			trained = append(trained, rowOf("initial (step 0)", e))
 		case fitted:
 			trained = append(trained, rowOf("fitted head", e))
 		case int64(e.Step) == res.Step:
 			trained = append(trained, rowOf(fmt.Sprintf("final (step %d)", e.Step), e))
+		case e.Sample != nil: // It was the best on the sample.
+			trained = append(trained, rowOf(fmt.Sprintf("step %d", e.Step), e))
 		}
 	}
 
@@ -119,8 +127,22 @@ func writeScores(w io.Writer, res *outputs.Outcome) (err error) {
 	}
 
 	writeWeaknesses(w, report)
-	warnIfNoGain(w, best.metrics, baselines, res)
+	if res.AdapterStep == 0 && res.Settings.ContinuesAdapter() {
+		warnOfUnchangedAdapter(w, res.Settings)
+	} else {
+		warnIfNoGain(w, best.metrics, baselines, res)
+	}
 	return nil
+}
+
+// warnOfUnchangedAdapter explains a result that is the job's initial adapter.
+func warnOfUnchangedAdapter(w io.Writer, spec job.Spec) {
+	fmt.Fprintln(w, "Warning: training did not improve on the initial adapter, so the result is that adapter.")
+	if spec.FitExamples() > 0 {
+		fmt.Fprintln(w, "The head is fitted to this job's rows alone, so include the earlier rows too.")
+	} else {
+		fmt.Fprintln(w, "Train on the earlier rows and the new ones together, or try a lower --lr.")
+	}
 }
 
 // writeWeaknesses prints the start of the report for a task with more than two classes.

@@ -180,7 +180,7 @@ func (r *Report) writeContinuation(w io.Writer) {
 	}
 
 	n := len(r.Evaluations)
-	if n < 2 {
+	if n < 2 || r.AdapterStep != int64(r.Evaluations[n-1].Step) || r.Settings.OnlyFitsHead() {
 		return
 	}
 	last := score(r.Evaluations[n-1])

@@ -188,3 +188,23 @@ func TestPerfectClassesAreNotWeak(t *testing.T) {
 	writeWeaknesses(&text, report)
 	assert.Contains(t, text.String(), "precision 100.0, recall 50.0")
 }
+
+func TestSummaryComparesWithTheInitialAdapter(t *testing.T) {
+	const warning = "did not improve on the initial adapter"
+	res := outcomeOf(job.Spec{InitFrom: "file", Steps: 9})
+	res.Step = 9
+	res.Evaluations = []outputs.EvalLine{
+		{Step: 0, Metrics: []byte(`{"accuracy":66}`)}, {Step: 9, Metrics: []byte(`{"accuracy":70}`)},
+	}
+	scores := func(best int64) string {
+		var b strings.Builder
+		res.AdapterStep = best
+		require.NoError(t, writeScores(&b, res))
+		return oneLine(b.String())
+	}
+
+	assert.Contains(t, scores(9), "initial adapter 66.00 0.0000 best (step 9) 70.00")
+	assert.NotContains(t, scores(9), warning)
+	assert.Contains(t, scores(0), "best (initial adapter) 66.00 0.0000 final (step 9) 70.00")
+	assert.Contains(t, scores(0), warning)
+}

@@ -165,14 +165,16 @@ func parseScores(data []byte) (scores dataset.Baseline) {
 	return scores
 }
 
-// baselines returns the baselines in the measure of the job's scores, the stronger one first. They
+// baselines returns the baselines in the measure of the job's scores, the strongest first. They
 // record no loss, so a job that selects by it is compared in its first metric.
 func (v *view) baselines() (list []baseline) {
 	spec := v.comparedSpec()
 	trivial := parseScores(v.Job.GetMajority())
 	untuned := parseScores(v.Job.GetUntuned())
 	untuned.Name = jobview.BaselineName(v.Job, jobview.Untuned)
-	for _, b := range []dataset.Baseline{untuned, trivial} {
+	initial := parseScores(jobview.InitialEvaluation(v.Job).GetMetrics())
+	initial.Name = jobview.Initial
+	for _, b := range []dataset.Baseline{initial, untuned, trivial} {
 		if score, ok := spec.ScoreOf(b.Metrics); ok {
 			list = append(list, baseline{Name: b.Name, Metric: score.Name, Value: score.Value})
 		}
@@ -191,7 +193,7 @@ func (v *view) comparedSpec() job.Spec {
 	return spec
 }
 
-// Unbeaten returns the stronger baseline if the best state does not beat it, and otherwise nil.
+// Unbeaten returns the strongest baseline if the best state does not beat it, and otherwise nil.
 func (v *view) Unbeaten() *baseline {
 	best, ok := v.comparedSpec().ScoreOf(parseScores(v.Job.GetBest().GetMetrics()).Metrics)
 	baselines := v.baselines()

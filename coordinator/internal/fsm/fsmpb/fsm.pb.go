@@ -1036,8 +1036,8 @@ type EvaluationCommitted struct {
 	Probe    []byte                 `protobuf:"bytes,8,opt,name=probe,proto3" json:"probe,omitempty"`       // JSON object with the counts of the rank probe; method svd only
 	Untuned  bool                   `protobuf:"varint,9,opt,name=untuned,proto3" json:"untuned,omitempty"`  // This is the baseline without the adapter, which cannot become the best state.
 	Report   []byte                 `protobuf:"bytes,10,opt,name=report,proto3" json:"report,omitempty"`    // A dataset.Report as JSON. It is retained only for the best evaluation.
-	// Set if this evaluates the best state on the whole split. It replaces that state's evaluation on
-	// a sample, whose score and loss it keeps for model selection.
+	// Set if this evaluates the best state, the initial state or the untuned model on the whole split.
+	// It replaces their evaluation on a sample, whose score and loss it keeps for model selection.
 	Sample        *Selection `protobuf:"bytes,11,opt,name=sample,proto3" json:"sample,omitempty"`
 	Sampled       bool       `protobuf:"varint,13,opt,name=sampled,proto3" json:"sampled,omitempty"` // The examples are only a sample of the split.
 	unknownFields protoimpl.UnknownFields
@@ -1740,6 +1740,7 @@ type Snapshot struct {
 	MixedFrom       int64                  `protobuf:"varint,33,opt,name=mixed_from,json=mixedFrom,proto3" json:"mixed_from,omitempty"`          // The first step that another numerics class may have computed, or 0.
 	PatienceFrom    int64                  `protobuf:"varint,34,opt,name=patience_from,json=patienceFrom,proto3" json:"patience_from,omitempty"` // The number of evaluations that early stopping no longer counts.
 	Tokens          []*TokenCreated        `protobuf:"bytes,35,rep,name=tokens,proto3" json:"tokens,omitempty"`                                  // Oldest first.
+	Initial         *InitialState          `protobuf:"bytes,36,opt,name=initial,proto3" json:"initial,omitempty"`                                // Absent unless step 0 was evaluated on a sample.
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -2019,6 +2020,74 @@ func (x *Snapshot) GetTokens() []*TokenCreated {
 	return nil
 }
 
+func (x *Snapshot) GetInitial() *InitialState {
+	if x != nil {
+		return x.Initial
+	}
+	return nil
+}
+
+// InitialState is the trainer state of step 0.
+type InitialState struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	State         []byte                 `protobuf:"bytes,1,opt,name=state,proto3" json:"state,omitempty"`   // Empty if it is a blob.
+	Digest        []byte                 `protobuf:"bytes,2,opt,name=digest,proto3" json:"digest,omitempty"` // BLAKE3 of the state if it is a blob, and otherwise zeros.
+	Size          int64                  `protobuf:"varint,3,opt,name=size,proto3" json:"size,omitempty"`    // The size in bytes if the state is a blob, and otherwise 0.
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InitialState) Reset() {
+	*x = InitialState{}
+	mi := &file_fsm_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InitialState) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InitialState) ProtoMessage() {}
+
+func (x *InitialState) ProtoReflect() protoreflect.Message {
+	mi := &file_fsm_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InitialState.ProtoReflect.Descriptor instead.
+func (*InitialState) Descriptor() ([]byte, []int) {
+	return file_fsm_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *InitialState) GetState() []byte {
+	if x != nil {
+		return x.State
+	}
+	return nil
+}
+
+func (x *InitialState) GetDigest() []byte {
+	if x != nil {
+		return x.Digest
+	}
+	return nil
+}
+
+func (x *InitialState) GetSize() int64 {
+	if x != nil {
+		return x.Size
+	}
+	return 0
+}
+
 var File_fsm_proto protoreflect.FileDescriptor
 
 const file_fsm_proto_rawDesc = "" +
@@ -2177,7 +2246,7 @@ const file_fsm_proto_rawDesc = "" +
 	"\auntuned\x18\f \x01(\fR\auntuned\x12\x18\n" +
 	"\anotices\x18\r \x01(\fR\anotices\x12\x1d\n" +
 	"\n" +
-	"resumed_as\x18\x0e \x01(\tR\tresumedAs\"\xc3\n" +
+	"resumed_as\x18\x0e \x01(\tR\tresumedAs\"\xf7\n" +
 	"\n" +
 	"\bSnapshot\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12(\n" +
@@ -2222,7 +2291,12 @@ const file_fsm_proto_rawDesc = "" +
 	"\n" +
 	"mixed_from\x18! \x01(\x03R\tmixedFrom\x12#\n" +
 	"\rpatience_from\x18\" \x01(\x03R\fpatienceFrom\x120\n" +
-	"\x06tokens\x18# \x03(\v2\x18.dpt.fsm.v1.TokenCreatedR\x06tokensB6Z4github.com/dptune/dpt/coordinator/internal/fsm/fsmpbb\x06proto3"
+	"\x06tokens\x18# \x03(\v2\x18.dpt.fsm.v1.TokenCreatedR\x06tokens\x122\n" +
+	"\ainitial\x18$ \x01(\v2\x18.dpt.fsm.v1.InitialStateR\ainitial\"P\n" +
+	"\fInitialState\x12\x14\n" +
+	"\x05state\x18\x01 \x01(\fR\x05state\x12\x16\n" +
+	"\x06digest\x18\x02 \x01(\fR\x06digest\x12\x12\n" +
+	"\x04size\x18\x03 \x01(\x03R\x04sizeB6Z4github.com/dptune/dpt/coordinator/internal/fsm/fsmpbb\x06proto3"
 
 var (
 	file_fsm_proto_rawDescOnce sync.Once
@@ -2236,7 +2310,7 @@ func file_fsm_proto_rawDescGZIP() []byte {
 	return file_fsm_proto_rawDescData
 }
 
-var file_fsm_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
+var file_fsm_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
 var file_fsm_proto_goTypes = []any{
 	(*Entry)(nil),               // 0: dpt.fsm.v1.Entry
 	(*JobStarted)(nil),          // 1: dpt.fsm.v1.JobStarted
@@ -2258,6 +2332,7 @@ var file_fsm_proto_goTypes = []any{
 	(*EpochStat)(nil),           // 17: dpt.fsm.v1.EpochStat
 	(*JobEnded)(nil),            // 18: dpt.fsm.v1.JobEnded
 	(*Snapshot)(nil),            // 19: dpt.fsm.v1.Snapshot
+	(*InitialState)(nil),        // 20: dpt.fsm.v1.InitialState
 }
 var file_fsm_proto_depIdxs = []int32{
 	1,  // 0: dpt.fsm.v1.Entry.job_started:type_name -> dpt.fsm.v1.JobStarted
@@ -2293,11 +2368,12 @@ var file_fsm_proto_depIdxs = []int32{
 	9,  // 30: dpt.fsm.v1.Snapshot.offered:type_name -> dpt.fsm.v1.StateOffered
 	10, // 31: dpt.fsm.v1.Snapshot.untuned:type_name -> dpt.fsm.v1.EvaluationCommitted
 	15, // 32: dpt.fsm.v1.Snapshot.tokens:type_name -> dpt.fsm.v1.TokenCreated
-	33, // [33:33] is the sub-list for method output_type
-	33, // [33:33] is the sub-list for method input_type
-	33, // [33:33] is the sub-list for extension type_name
-	33, // [33:33] is the sub-list for extension extendee
-	0,  // [0:33] is the sub-list for field type_name
+	20, // 33: dpt.fsm.v1.Snapshot.initial:type_name -> dpt.fsm.v1.InitialState
+	34, // [34:34] is the sub-list for method output_type
+	34, // [34:34] is the sub-list for method input_type
+	34, // [34:34] is the sub-list for extension type_name
+	34, // [34:34] is the sub-list for extension extendee
+	0,  // [0:34] is the sub-list for field type_name
 }
 
 func init() { file_fsm_proto_init() }
@@ -2327,7 +2403,7 @@ func file_fsm_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fsm_proto_rawDesc), len(file_fsm_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   20,
+			NumMessages:   21,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1,0 +1,69 @@
+package fsm
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/coordinator/internal/fsm/fsmpb"
+)
+
+// onSample returns an evaluation of a sample.
+func onSample(step int64, score float64) *fsmpb.Entry {
+	e := evaluation(step, score)
+	e.GetEvaluationCommitted().Sampled = true
+	return e
+}
+
+// onWholeSplit returns the evaluation that replaces one of a sample.
+func onWholeSplit(step int64, score, sampleScore float64) *fsmpb.Entry {
+	e := evaluation(step, score)
+	e.GetEvaluationCommitted().Sample = &fsmpb.Selection{Score: sampleScore, Loss: 1}
+	return e
+}
+
+func ofUntuned(e *fsmpb.Entry) *fsmpb.Entry {
+	e.GetEvaluationCommitted().Untuned = true
+	return e
+}
+
+// startedWithBlob returns a machine at step 0 of a job of one step, whose states are blobs.
+func startedWithBlob(t *testing.T) *Machine {
+	m := New()
+	mustApply(t, m, queued("x"), withBlob(started("x", 1)), generation(1, 0, "a"))
+	return m
+}
+
+func TestWinnerMustBeatTheInitialStateOnTheWholeSplit(t *testing.T) {
+	for score, want := range map[float64]ids.Step{69: 0, 70: 0, 71: 1} {
+		m := startedWithBlob(t)
+		mustApply(t, m, onSample(0, 60), withBlob(step(1, 1)), onSample(1, 80))
+		require.Equal(t, blob(1), m.Incomplete().Blob)
+
+		mustApply(t, m, onWholeSplit(1, score, 80))
+		m = restored(t, m)
+		require.Equal(t, &Best{Score: 60, Loss: 1, Blob: blob(0)}, m.Incomplete())
+
+		mustApply(t, m, onWholeSplit(0, 70, 60))
+		assert.Nil(t, m.Incomplete())
+
+		mustApply(t, m, finish())
+		assert.Equal(t, want, m.Best().Step, "score %v", score)
+		assert.Equal(t, int(want), BestIndex(m.Evaluations()), "score %v", score)
+		assert.Contains(t, m.Blobs(), m.Best().Blob, "score %v", score)
+		assert.Zero(t, Stale(m.Evaluations()), "early stopping compares only samples")
+	}
+}
+
+func TestUntunedModelIsCompletedAfterTraining(t *testing.T) {
+	m := startedWithBlob(t)
+	mustApply(t, m, ofUntuned(onSample(0, 60)), withBlob(step(1, 1)), evaluation(1, 50))
+	assert.Contains(t, m.Blobs(), blob(0))
+
+	mustApply(t, m, ofUntuned(onWholeSplit(0, 70, 60)), finish())
+	assert.Equal(t, 70.0, m.Untuned().Score)
+	assert.Equal(t, ids.Step(1), m.Best().Step, "the untuned model is no candidate")
+	assert.NotContains(t, m.Blobs(), blob(0))
+}

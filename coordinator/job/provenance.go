@@ -1,0 +1,84 @@
+package job
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"strconv"
+
+	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/fsutil"
+	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/optim"
+)
+
+// These entries of an adapter's metadata tell a job that continues it how it was trained.
+const (
+	optimizerKey = "optimizer"
+	rateKey      = "learning_rate"
+	headRateKey  = "head_learning_rate"
+	// holdoutKey is holdoutByHash if the training left out the rows that a holdout selects today.
+	holdoutKey    = "holdout"
+	holdoutByHash = "hash"
+)
+
+// SavedOptimizer is the optimizer that trained an adapter, with its peak learning rates.
+type SavedOptimizer struct {
+	Name   string
+	LR     float64
+	HeadLR float64 `json:",omitempty"` // HeadLR is zero without a linear head.
+}
+
+func optimizerOf(spec Spec) *SavedOptimizer {
+	saved := &SavedOptimizer{Name: cmp.Or(spec.Optimizer, optim.AdamW), LR: spec.LR}
+	if spec.Head != nil {
+		saved.HeadLR = spec.Head.LR
+	}
+	return saved
+}
+
+// recordTraining adds the entries above to an adapter's metadata. task is the job's first one.
+func recordTraining(metadata map[string]string, spec Spec, task dataset.Task) {
+	saved := optimizerOf(spec)
+	metadata[optimizerKey] = saved.Name
+	metadata[rateKey] = fmt.Sprint(saved.LR)
+	if saved.HeadLR > 0 {
+		metadata[headRateKey] = fmt.Sprint(saved.HeadLR)
+	}
+	if task.Config().Holdout {
+		metadata[holdoutKey] = holdoutByHash
+	}
+}
+
+// savedOptimizer returns the optimizer of the adapter at path, or nil if it is unknown.
+func savedOptimizer(roots fsutil.Roots, path string, metadata map[string]string) *SavedOptimizer {
+	if rate, err := strconv.ParseFloat(metadata[rateKey], 64); err == nil {
+		headRate, _ := strconv.ParseFloat(metadata[headRateKey], 64) // It is zero if the entry is absent.
+		return &SavedOptimizer{Name: cmp.Or(metadata[optimizerKey], optim.AdamW), LR: rate, HeadLR: headRate}
+	}
+
+	// Before version 0.8, only the adapter's run recorded it.
+	var run struct{ Settings Spec }
+	data, err := fs.ReadFile(roots.DirFS(filepath.Dir(path)), "job.json")
+	if err != nil || json.Unmarshal(data, &run) != nil {
+		return nil
+	}
+	spec := run.Settings
+	if spec.Method != metadata[adapter.MethodKey] || spec.ModelDigest != metadata["model_digest"] || spec.LR <= 0 {
+		return nil
+	}
+	return optimizerOf(spec)
+}
+
+// warnIfHoldoutWasTrainedOn warns if the job's holdout may contain training rows of its initial adapter,
+// which was trained on the given task. The adapter would then score too high to be beaten.
+func (l *loader) warnIfHoldoutWasTrainedOn(trained dataset.Task, metadata map[string]string) {
+	config := l.Tasks[0].Config()
+	sameColumns := !trained.Embedded() && trained.Config().Answer == config.Answer
+	if config.Holdout && l.Eval.Len() > 0 && sameColumns && metadata[holdoutKey] != holdoutByHash {
+		l.logger.Warn("the initial adapter was trained without this holdout, so its score is too high if the data " +
+			"includes its training rows; in that case, pass other rows as --val-data, or train without --init")
+	}
+}

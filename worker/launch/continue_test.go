@@ -1,0 +1,130 @@
+package launch
+
+import (
+	"fmt"
+	"log/slog"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/dptune/dpt/coordinator"
+	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/resolver"
+	"github.com/dptune/dpt/internal/testutil"
+	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/modeltest"
+)
+
+// labeledFile writes a file with n rows of each class, whose texts start with the word of that index.
+func labeledFile(t *testing.T, n int, words []string, labels ...string) string {
+	rows := []byte("text,label\n")
+	for class, label := range labels {
+		for i := range n {
+			rows = fmt.Appendf(rows, "%s %d,%s\n", words[class], i, label)
+		}
+	}
+	path := filepath.Join(t.TempDir(), "rows.csv")
+	testutil.WriteFile(t, path, rows)
+	return path
+}
+
+// classify trains a classifier of a tiny T5, and returns the warnings too.
+func classify(t *testing.T, request resolver.Request) (*coordinator.Result, string) {
+	t.Helper()
+	request.Recipe = resolver.Standard
+	if request.Init == "" {
+		request.Model = modeltest.Dir(t)
+	}
+	request.Columns = &resolver.Columns{Text: []string{"text"}, Label: "label"}
+	s, err := resolver.Load(t.Context(), request, nil)
+	require.NoError(t, err)
+
+	var log strings.Builder
+	logger := slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	res, err := Run(t.Context(), Config{Config: coordinator.Config{Settings: s, Out: t.TempDir(), Logger: logger}})
+	require.NoError(t, err)
+	return res, log.String()
+}
+
+func TestContinuedClassifier(t *testing.T) {
+	testutil.Watchdog(t)
+	words := []string{"dog", "France", "red"}
+	old := labeledFile(t, 20, words, "a", "b", "c")
+	first, _ := classify(t, resolver.Request{Method: adapter.MethodHead, Data: old})
+
+	t.Run("wrong rows that lack a class", func(t *testing.T) {
+		wrong := labeledFile(t, 20, words, "b", "a")
+		second, _ := classify(t, resolver.Request{Init: first.Out, Data: wrong, ValData: old})
+		require.Equal(t, ids.Step(0), second.AdapterStep)
+
+		want, err := adapter.Read(filepath.Join(first.Out, adapter.FileName))
+		require.NoError(t, err)
+		got, err := adapter.Read(filepath.Join(second.Out, adapter.FileName))
+		require.NoError(t, err)
+		assert.Equal(t, want.Head, got.Head)
+	})
+
+	t.Run("a new class", func(t *testing.T) {
+		renamed := labeledFile(t, 20, words, "a", "b", "d")
+		second, warnings := classify(t, resolver.Request{Init: first.Out, Data: renamed})
+		assert.Equal(t, ids.Step(1), second.AdapterStep)
+		assert.Contains(t, warnings, "replaces its head")
+	})
+
+	t.Run("a holdout that it was trained on", func(t *testing.T) {
+		const warning = "trained without this holdout"
+		second, warnings := classify(t, resolver.Request{Init: first.Out, Data: old})
+		assert.Equal(t, ids.Step(0), second.Evaluations[0].Step)
+		assert.Contains(t, warnings, warning)
+
+		heldOut, _ := classify(t, resolver.Request{Method: adapter.MethodHead, Data: old, EvalSplit: "val"})
+		_, warnings = classify(t, resolver.Request{Init: heldOut.Out, Data: old})
+		assert.NotContains(t, warnings, warning)
+	})
+}
+
+func TestAdapterRecordsItsOptimizer(t *testing.T) {
+	testutil.Watchdog(t)
+	data := labeledFile(t, 4, []string{"dog", "red"}, "a", "b")
+	first, _ := classify(t, resolver.Request{
+		Data: data, Head: job.HeadLinear, Optimizer: "muon", LR: new(0.07), HeadLR: 0.02, Steps: 2,
+	})
+
+	// The directory for Python has no job.json beside it.
+	for _, path := range []string{first.Out, filepath.Join(first.Out, adapter.PEFTDirName)} {
+		found, err := job.Inspect(t.Context(), nil, job.Files{Adapter: path}, slog.New(slog.DiscardHandler))
+		require.NoError(t, err)
+		assert.Equal(t, &job.SavedOptimizer{Name: "muon", LR: 0.07, HeadLR: 0.02}, found.Adapter.Optimizer, path)
+	}
+}
+
+func TestEarlierAdapterHasTheOptimizerOfItsRun(t *testing.T) {
+	found, err := job.Inspect(t.Context(), nil, job.Files{Adapter: earlierRun}, slog.New(slog.DiscardHandler))
+	require.NoError(t, err)
+	assert.Equal(t, &job.SavedOptimizer{Name: "adamw", LR: 0.3}, found.Adapter.Optimizer)
+}
+
+func TestShortTrialScoresTheWholeSplitAfterTraining(t *testing.T) {
+	testutil.Watchdog(t)
+	words := []string{"dog", "red"}
+	request := resolver.Request{
+		Head: job.HeadLM, Data: labeledFile(t, 4, words, "a", "b"), ValData: labeledFile(t, 80, words, "a", "b"),
+		Steps: 1, BatchSize: 2, PromptLength: 2,
+	}
+	prompt, warnings := classify(t, request)
+	require.NotNil(t, prompt.Untuned.Sample)
+	assert.Equal(t, int64(160), prompt.Untuned.Examples)
+	assert.Equal(t, 1, strings.Count(warnings, "--max-eval-samples"))
+	assert.Contains(t, warnings, "evaluation_time=")
+
+	// Full fine-tuning has changed the model itself by then.
+	request.Method = adapter.MethodFull
+	request.PromptLength = 0
+	request.LR = new(0.01)
+	tuned, _ := classify(t, request)
+	assert.InEpsilon(t, prompt.Untuned.Loss, tuned.Untuned.Loss, 1e-5)
+}
