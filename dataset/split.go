@@ -8,6 +8,7 @@ import (
 	"hash"
 	"io/fs"
 	"log/slog"
+	"maps"
 	"path"
 	"slices"
 	"strings"
@@ -43,6 +44,9 @@ type Split struct {
 	// Digest is the SHA-256 of the task, template, split name and examples. It does not depend on
 	// the file format.
 	Digest [32]byte
+	// RowsDigest is the SHA-256 of the rows as they were read, and of the name of their answer. Unlike
+	// Digest, it does not depend on how the task words them. A table's unused columns are not read.
+	RowsDigest [32]byte
 }
 
 // Skipped counts the rows of a split that are not examples.
@@ -117,9 +121,10 @@ type splitReader struct {
 	task          Task
 	store         *store // If store is set, it receives the training examples.
 	hash          hash.Hash
-	digested      int // digested counts the entries of eval already hashed.
-	examples      int // examples counts all evaluation examples read.
-	trained       int // trained counts the examples moved to store.
+	rowsHash      hash.Hash // See Split.RowsDigest.
+	digested      int       // digested counts the entries of eval already hashed.
+	examples      int       // examples counts all evaluation examples read.
+	trained       int       // trained counts the examples moved to store.
 	buf           []byte
 	keep          func(rows.Object) bool // If keep is set, it selects the rows to parse.
 	extra         []string               // extra names the columns that keep reads.
@@ -130,7 +135,8 @@ type splitReader struct {
 func newSplitReader(task Task, split string, tmpl Template, s *store) *splitReader {
 	return &splitReader{
 		builder: newBuilder(task.spec, tmpl, split), task: task, store: s, available: sysmem.Available(),
-		hash: newDigest("dpt/dataset/split/v2", task.Name(), string(tmpl), split),
+		hash:     newDigest("dpt/dataset/split/v2", task.Name(), string(tmpl), split),
+		rowsHash: newDigest("dpt/dataset/rows/v1", task.spec.Answer),
 	}
 }
 
@@ -262,6 +268,7 @@ func (r *splitReader) readRows(reader rows.Reader, shown string) error {
 		if err == nil {
 			r.position = next.At
 			if o.OK() && r.selects(o) {
+				r.hashRow(o)
 				r.parse(o)
 			} else {
 				r.rows++ // Default IDs remain row numbers in the file.
@@ -282,6 +289,25 @@ func (r *splitReader) readRows(reader rows.Reader, shown string) error {
 		}
 	}
 	return nil
+}
+
+// hashRow adds a row to Split.RowsDigest. Training has no such digest.
+func (r *splitReader) hashRow(o rows.Object) {
+	if r.store != nil {
+		return
+	}
+
+	isNull := func(name string) bool { return string(o.Fields[name]) == "null" } // So is an unused column.
+	names := slices.DeleteFunc(slices.Sorted(maps.Keys(o.Fields)), isNull)
+	r.buf = binary.AppendUvarint(r.buf[:0], uint64(len(names)))
+	for _, name := range names {
+		value, isScalar := rows.PlainText(o.Fields[name]) // A number is then the same in CSV and in JSON.
+		if !isScalar {
+			value = string(o.Fields[name])
+		}
+		r.buf = appendText(appendText(r.buf, name), value)
+	}
+	r.rowsHash.Write(r.buf)
 }
 
 // take hashes the examples of the last row and moves them to the store, if there is one.
@@ -384,7 +410,7 @@ func (r *splitReader) finish(shown string) (*Split, error) {
 	split := &Split{
 		Task: r.task, Name: r.split, Template: r.template,
 		Train: r.train, Eval: r.eval, Labeled: *r.labeled, Skipped: r.skipped,
-		Digest: r.digest(),
+		Digest: r.digest(), RowsDigest: [32]byte(r.rowsHash.Sum(nil)),
 	}
 	split.unlabelBlankTest()
 	return split, nil

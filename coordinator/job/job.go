@@ -24,6 +24,9 @@ type Info struct {
 	Results []string
 	// Sampled is set if the best state is chosen on a sample of the evaluation split.
 	Sampled bool
+	// EvalRowsDigest identifies the rows of the evaluation split, whatever their wording; see
+	// dataset.Split.RowsDigest. It is empty without such a split.
+	EvalRowsDigest string
 	// DominantEvalExamples counts the examples of all evaluations if they cost far more than the
 	// training, and the user has not limited them. It is zero otherwise.
 	DominantEvalExamples int64

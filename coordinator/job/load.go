@@ -251,10 +251,12 @@ func (l *loader) specifyEvaluation() error {
 
 	if len(j.Eval.Splits) > 0 {
 		j.Spec.EvalSplit = j.Eval.Splits[0].Name
-		var digests []ids.Digest
+		var digests, rowsDigests []ids.Digest
 		for _, split := range j.Eval.Splits {
 			digests = append(digests, split.Digest)
+			rowsDigests = append(rowsDigests, split.RowsDigest)
 		}
+		j.EvalRowsDigest = digestOf(rowsDigests).String()
 		j.Spec.EvalDigest = digestOf(digests).String()
 		return l.scheduleEvaluations()
 	}

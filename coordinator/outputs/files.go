@@ -33,6 +33,8 @@ type JobFile struct {
 	BestScoreSampled bool `json:"best_score_sampled,omitempty"`
 	// Seconds is the total time of the steps and evaluations through Step.
 	Seconds float64 `json:"seconds,omitempty"`
+	// EvalRowsDigest is equal for runs that were scored on the same rows, however they worded them.
+	EvalRowsDigest string `json:"eval_rows_digest,omitempty"`
 	// Majority and Untuned are the metrics of the trivial baseline, as a [dataset.Baseline], and of
 	// the untuned model.
 	Majority json.RawMessage `json:"majority,omitempty"`

@@ -234,6 +234,7 @@ func (w *writer) writeJobFile(m *fsm.Machine, o *Options, stopping bool) error {
 		jobFile.Submitted = &s
 	}
 	jobFile.UntunedEvaluation = m.Untuned()
+	jobFile.EvalRowsDigest = w.job.EvalRowsDigest
 	if epochs := m.Epochs(); len(epochs) > 0 {
 		jobFile.Epochs = len(epochs)
 		jobFile.FirstEpochLoss = epochs[0].Mean()

@@ -21,7 +21,7 @@ type document struct {
 type section struct {
 	Title   string
 	Text    string
-	Table   *table
+	Table   *Table
 	Figures []drawn
 	Long    bool // Long sections appear only in HTML.
 	printed bool // printed tables also appear in the terminal.
@@ -33,8 +33,8 @@ type drawn struct {
 	picture
 }
 
-// table has leading text columns followed by numeric columns.
-type table struct {
+// Table has leading text columns followed by numeric columns.
+type Table struct {
 	Head   []string
 	Texts  int // Texts is the number of text columns.
 	Scores int // Scores is the first column whose best value is highlighted, or 0.
@@ -48,10 +48,10 @@ type group struct {
 }
 
 // Numeric reports whether a column is numeric.
-func (t *table) Numeric(column int) bool { return column >= t.Texts }
+func (t *Table) Numeric(column int) bool { return column >= t.Texts }
 
 // Best reports whether a cell of a group is the best score in its column.
-func (t *table) Best(g group, column int, cell string) bool {
+func (t *Table) Best(g group, column int, cell string) bool {
 	if t.Scores == 0 || column < t.Scores || len(g.Rows) < 2 {
 		return false
 	}
@@ -76,7 +76,7 @@ func leadingNumber(cell string) (float64, error) {
 }
 
 // text returns the table for a terminal. The name of each group heads its first column.
-func (t *table) text() string {
+func (t *Table) text() string {
 	var b strings.Builder
 	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
 	for _, g := range t.Groups {
@@ -90,7 +90,7 @@ func (t *table) text() string {
 }
 
 // markdown is the table in Markdown.
-func (t *table) markdown() string {
+func (t *Table) markdown() string {
 	var b strings.Builder
 	line := func(cells []string) {
 		for _, c := range cells {

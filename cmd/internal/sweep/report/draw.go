@@ -32,7 +32,11 @@ var palette = []color.RGBA{
 	{213, 94, 0, 255},
 	{136, 34, 85, 255},
 	{153, 153, 51, 255},
+	baselineColor: {128, 128, 128, 255},
 }
+
+// baselineColor is the index of gray in palette.
+const baselineColor = 9
 
 var glyphs = []draw.GlyphDrawer{
 	draw.CircleGlyph{}, draw.BoxGlyph{}, draw.PyramidGlyph{}, draw.RingGlyph{}, draw.SquareGlyph{},
@@ -276,7 +280,11 @@ func (s series) addLine(chart *plot.Plot, key *legend) error {
 	variant := key.variant(s)
 	if s.style == level {
 		line.Dashes = []vg.Length{vg.Points(float64(4 + 4*variant)), vg.Points(3)}
-		chart.Add(line)
+		for ends := range slices.Chunk(xy, 2) {
+			segment := *line
+			segment.XYs = ends
+			chart.Add(&segment)
+		}
 		key.add(s, line)
 		return nil
 	}

@@ -42,7 +42,7 @@ type style int
 const (
 	connected style = iota
 	separate        // The points have no line between them.
-	level           // A dashed line marks a score that does not depend on x.
+	level           // A dashed line between each two points marks a score that does not depend on x.
 )
 
 // point has a mean and a range over seeds; low and high equal y if there is one seed.
@@ -94,7 +94,7 @@ func pointOf(r *row, x float64, columns []column) point {
 
 const (
 	scoresFigureName = "figure-scores"
-	rangeNote        = " Points show the mean over seeds, and bars the minimum and maximum."
+	rangeNote        = " Points show the mean over seeds, and bars the minimum and maximum. Gray lines are baselines."
 )
 
 // figures returns the figures that the runs allow.
@@ -123,18 +123,45 @@ func inLines(width int, panels ...panel) [][]panel {
 // scoresFigure puts the models side by side, like the paper's Figure 1. It has points instead of bars,
 // because an axis that starts at zero would hide a difference of one point.
 func (g *grid) scoresFigure() figure {
-	p := panel{y: "average score (%)"}
-	if len(g.columns) == 1 {
-		p.y = g.heading(g.columns[0]) + " (%)"
+	var panels []panel
+	if g.hasAverage() {
+		panels = append(panels, g.scoresPanel("average score", g.columns))
+	} else {
+		for _, col := range g.columns {
+			panels = append(panels, g.scoresPanel(g.heading(col), []column{col}))
+		}
 	}
+	return figure{
+		name: scoresFigureName, caption: "Scores by model and method." + rangeNote, panels: inLines(3, panels...),
+	}
+}
+
+func (g *grid) scoresPanel(name string, columns []column) panel {
+	p := panel{y: name + " (%)"}
 	for i, model := range g.models {
+		x := float64(i)
 		p.categories = append(p.categories, model.name)
+		p.addBaselines(model, columns, x-0.45, x+0.45)
 		for _, r := range model.rows {
-			p.add(series{name: r.label(), color: colorOf(r), style: separate}, pointOf(r, float64(i), g.columns))
+			p.add(series{name: r.label(), color: colorOf(r), style: separate}, pointOf(r, x, columns))
 		}
 	}
 	p.spread(0.7)
-	return figure{name: scoresFigureName, caption: "Scores by model and method." + rangeNote, panels: inLines(1, p)}
+	return p
+}
+
+// addBaselines draws the mean of each of a model's baselines over the columns, between two positions.
+func (p *panel) addBaselines(model *backbone, columns []column, from, to float64) {
+	for _, b := range model.baselines.list() {
+		var scores samples
+		for _, col := range columns {
+			scores = append(scores, b.score(col))
+		}
+
+		s := series{name: b.name, color: baselineColor, style: level}
+		p.add(s, single(from, scores.mean()))
+		p.add(s, single(to, scores.mean()))
+	}
 }
 
 // spread moves the series apart within a width around each category, so that their bars do not overlap.
@@ -150,7 +177,7 @@ func (p *panel) spread(width float64) {
 // settingFigure plots each task's scores over one setting, like the paper's Figures 4 to 8.
 func (g *grid) settingFigure(model *backbone, name string) figure {
 	var panels []panel
-	if len(g.columns) > 1 {
+	if g.hasAverage() {
 		panels = append(panels, settingPanel(model, name, "Average", g.columns))
 	}
 	for _, col := range g.columns {
@@ -173,6 +200,7 @@ func settingPanel(model *backbone, name, title string, columns []column) panel {
 		}
 	}
 
+	p.addBaselines(model, columns, -0.5, float64(len(p.categories))-0.5)
 	for _, r := range model.rows {
 		others := slices.DeleteFunc(slices.Clone(r.varied), func(other string) bool { return other == name })
 		s := series{name: r.method() + r.settings.describe(others), color: colorOf(r)}
@@ -202,7 +230,7 @@ func (g *grid) rankFigure(model *backbone) figure {
 			continue
 		}
 
-		signs := panel{title: strings.ToUpper(col.task), x: "step", y: "entries of Σ"}
+		signs := panel{title: strings.ToUpper(g.specOf(col).Task), x: "step", y: "entries of Σ"}
 		rank := panel{x: "step", y: "rank of P"}
 		for _, e := range model.rows[i].cells[col].runs[0].Evaluations {
 			var probe prompt.Probe

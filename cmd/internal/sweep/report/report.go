@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/internal/format"
 	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/internal/owned"
@@ -43,6 +44,42 @@ func Write(w io.Writer, out string, dirs ...string) error {
 	return err
 }
 
+// Comparison is the part of a report that the dashboard shows while a sweep runs.
+type Comparison struct {
+	Intro string
+	Note  string // Note explains the scores.
+	// Scores is the table that Write prints. It is nil until a run has finished.
+	Scores *Table
+
+	found collection
+}
+
+// Compare reads the runs in and below dir.
+func Compare(dir string) (*Comparison, error) {
+	found, err := collect(dir)
+	if err != nil {
+		return nil, err
+	}
+
+	d := newDocument(found, newGrid(found.runs))
+	c := &Comparison{Intro: d.Intro, found: found}
+	if len(found.runs) > 0 {
+		c.Scores = d.Sections[0].Table
+		c.Note = d.Sections[0].Text
+	}
+	return c, nil
+}
+
+// Untuned returns the evaluation of the untuned model that the table shows above the run whose
+// directory has the given name, or nil.
+func (c *Comparison) Untuned(run string) *outputs.EvalLine {
+	f := c.found.files[run]
+	if f == nil {
+		return nil
+	}
+	return c.found.untunedOf(f)
+}
+
 func written(dir string) owned.Dir { return owned.In(dir, "report") }
 
 // CheckFiles returns an [*owned.ForeignError] if a file in dir is in the way of every report.
@@ -60,6 +97,11 @@ func newDocument(found collection, g *grid) *document {
 	if len(unimproved) > 0 {
 		d.Intro += fmt.Sprintf(" In %s, training did not improve on the initial state, whose score is shown; try more "+
 			"steps or other learning rates.", format.Count(len(unimproved), "run"))
+	}
+
+	if g.hasVersions() {
+		d.Intro += " Runs of one task were scored on different rows or in different metrics, so they have separate " +
+			"columns and no average."
 	}
 
 	d.Sections = append(d.Sections, section{

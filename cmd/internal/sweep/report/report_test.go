@@ -14,6 +14,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/adapter"
 )
@@ -35,6 +36,7 @@ func writeJobFile(t *testing.T, dir string, seed uint64, accuracy float64, chang
 		Majority:          []byte(`{"accuracy":52}`),
 		UntunedEvaluation: &outputs.EvalLine{Examples: 100, Metrics: []byte(`{"accuracy":55}`)},
 	}
+	f.Request = &job.Settings{Task: "rte", Seed: seed, Options: adapter.Options{Method: "dpt", Bottleneck: 10}}
 	change(&f)
 	file, err := json.Marshal(&f)
 	require.NoError(t, err)
@@ -62,32 +64,84 @@ func markdownOf(t *testing.T, dir string) string {
 }
 
 func TestOnlySeedsAreAveraged(t *testing.T) {
-	for want, change := range map[string]func(*job.Spec){
-		"| DPT | 6K | 2 | 65.00 ± 7.07 |":              unchanged,
-		"| DPT, adam_beta2 = 0.5 | 6K | 1 | 70.00 |":   func(s *job.Spec) { s.Beta2 = 0.5 },
-		"| DPT, train_digest = new | 6K | 1 | 70.00 |": func(s *job.Spec) { s.TrainDigest = "new" },
-		"| Per-layer DPT | 6K | 1 | 70.00 |":           func(s *job.Spec) { s.PromptLayers = "all" },
-		"| DPT, optimizer = muon | muon |":             func(s *job.Spec) { s.Optimizer = "muon" },
-		", val new |":                                  func(s *job.Spec) { s.EvalDigest = "new" },
-		", sample of 200 |":                            func(s *job.Spec) { s.MaxEvalSamples = 200 },
-		"| **t5-small (":                               func(s *job.Spec) { s.ModelDigest = "edited" },
-		"| DPT, run = ":                                func(s *job.Spec) { s.Seed = 1 },
+	type file = *outputs.JobFile
+	for want, change := range map[string]func(file){
+		"| DPT | 6K | 2 | 65.00 ± 7.07 |":             func(f file) { f.Request.SkipUntuned = true },
+		"| DPT, beta2 = 0.5 | 6K | 1 | 70.00 |":       func(f file) { f.Request.Beta2 = 0.5 },
+		"| DPT, data_digest = new | 6K | 1 | 70.00 |": func(f file) { f.Settings.TrainDigest = "new" },
+		"| Per-layer DPT | 6K | 1 | 70.00 |": func(f file) {
+			f.Request.PromptLayers = "all"
+			f.Settings.PromptLayers = "all"
+		},
+		"| DPT, optimizer = muon | muon |": func(f file) { f.Request.Optimizer = "muon" },
+		", val new |":                      func(f file) { f.EvalRowsDigest = "new" },
+		", sample of 200 |":                func(f file) { f.Settings.MaxEvalSamples = 200 },
+		"| **t5-small (":                   func(f file) { f.Settings.ModelDigest = "edited" },
+		"| DPT, run = ":                    func(f file) { f.Settings.Seed = 1 },
 	} {
 		dir := t.TempDir()
 		writeRun(t, dir, 1, 60, unchanged)
 		writeRun(t, dir, 1, 60, unchanged) // A copy counts once.
-		writeRun(t, dir, 2, 70, change)
-		assert.Contains(t, markdownOf(t, dir), want)
+		writeJobFile(t, dir, 2, 70, change)
+
+		text := markdownOf(t, dir)
+		assert.Contains(t, text, want)
+		assert.NotContains(t, text, "Avg.", want)
 	}
+}
+
+func TestWordingsOfATaskAreRowsOfOneColumn(t *testing.T) {
+	for want, configs := range map[string][]dataset.TaskConfig{
+		"| DPT, source = b: {q} | 6K | 1 | 61.00 |": {{Name: "x", Source: "a: {q}"}, {Name: "x", Source: "b: {q}"}},
+		"| DPT, task = y | 6K | 1 | 61.00 |":        {{Name: "x", Source: "a: {q}"}, {Name: "y", Source: "b: {q}"}},
+	} {
+		dir := t.TempDir()
+		for i, config := range configs {
+			writeJobFile(t, dir, 1, 60+float64(i), func(f *outputs.JobFile) {
+				f.EvalRowsDigest = "rows"
+				f.Settings.Task = config.Name
+				f.Settings.EvalDigest = config.Source
+				f.Settings.TrainDigest = config.Source
+				f.Request.Task = config.Name
+				f.Request.TaskConfigs = []dataset.TaskConfig{config}
+			})
+		}
+		assert.Contains(t, markdownOf(t, dir), want+"\n")
+	}
+}
+
+func TestOnlyDistinctTasksHaveAnAverage(t *testing.T) {
+	dir := t.TempDir()
+	writeRun(t, dir, 1, 60, unchanged)
+	writeJobFile(t, dir, 1, 70, func(f *outputs.JobFile) {
+		f.EvalRowsDigest = "cb"
+		f.Settings.Task = "cb"
+		f.Request.Task = "cb"
+		f.Request.BatchSize = 32 // A task may have other defaults.
+	})
+	assert.Contains(t, markdownOf(t, dir), "| DPT | 6K | 1 | 70.00 | 60.00 | 65.00 |")
+
+	writeJobFile(t, dir, 2, 80, func(f *outputs.JobFile) { f.EvalRowsDigest = "corrected" })
+	assert.NotContains(t, markdownOf(t, dir), "Avg.")
+	assert.Contains(t, markdownOf(t, dir), "were scored on different rows")
+}
+
+func TestInitialAdapterIsABaseline(t *testing.T) {
+	dir := t.TempDir()
+	writeJobFile(t, dir, 1, 60, func(f *outputs.JobFile) {
+		f.Settings.InitFrom = "file"
+		f.Request.InitialAdapter = &job.SavedAdapter{Name: "runs/base", Digest: "digest"}
+	})
+	assert.Contains(t, markdownOf(t, dir), "| Initial adapter base |  |  | 60.00 |")
 }
 
 func TestSeedsWithOtherInputsAreNotAveraged(t *testing.T) {
 	for name, set := range map[string]func(*outputs.JobFile, string){
 		"numerics": func(f *outputs.JobFile, value string) { f.Numerics = value },
-		"init_adapter_digest": func(f *outputs.JobFile, value string) {
+		"init_digest": func(f *outputs.JobFile, value string) {
 			f.Request = &job.Settings{InitialAdapter: &job.SavedAdapter{Digest: value}}
 		},
-		"pool_digest": func(f *outputs.JobFile, value string) {
+		"data_digest": func(f *outputs.JobFile, value string) {
 			f.Settings.Shots = 8
 			f.Settings.PoolDigest = value
 		},
@@ -129,7 +183,9 @@ func TestFewShotSeedsAreAveragedBesideTheBaselines(t *testing.T) {
 	for seed := range uint64(3) {
 		writeRun(t, dir, seed, 60+float64(seed), func(s *job.Spec) {
 			s.Shots = 8
+			s.PoolDigest = "pool"
 			s.TrainDigest = fmt.Sprint(seed)
+			s.Steps = 311 + int64(seed) // The default length follows the examples that the seed draws.
 		})
 	}
 
@@ -142,13 +198,16 @@ func TestFewShotSeedsAreAveragedBesideTheBaselines(t *testing.T) {
 func TestWriteDrawsWhatTheRunsVary(t *testing.T) {
 	dir := t.TempDir()
 	writeRun(t, dir, 1, 60, unchanged)
-	writeRun(t, dir, 1, 61, func(s *job.Spec) { s.Bottleneck = 4 })
-	writeRun(t, dir, 1, 62, func(s *job.Spec) { s.Method = "svd" })
+	writeJobFile(t, dir, 1, 61, func(f *outputs.JobFile) { f.Request.Bottleneck = 4 })
+	writeJobFile(t, dir, 1, 62, func(f *outputs.JobFile) {
+		f.Request.Method = "svd"
+		f.Settings.Method = "svd"
+	})
 
 	var printed strings.Builder
 	require.NoError(t, Write(&printed, dir, dir))
 	assert.Regexp(t, `DPT, bottleneck = 4 +6K +1 +61.00\n +DPT, bottleneck = 10 `, printed.String())
-	assert.Contains(t, string(testutil.ReadFile(t, dir, "figure-scores.svg")), ">61<", "a tick for each point")
+	assert.Contains(t, string(testutil.ReadFile(t, dir, "figure-scores.svg")), ">Untuned model<")
 	assert.FileExists(t, filepath.Join(dir, "figure-bottleneck-t5_small.png"))
 	assert.FileExists(t, filepath.Join(dir, "figure-rank-t5_small.svg"))
 	assert.Contains(t, string(testutil.ReadFile(t, dir, "tables.csv")), ",rte,accuracy,1,61,,61,61,52,55,100,")

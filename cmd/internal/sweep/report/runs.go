@@ -1,7 +1,6 @@
 package report
 
 import (
-	"cmp"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -22,7 +21,7 @@ type run struct {
 	Evaluations []outputs.EvalLine `json:"evaluations"`
 
 	dir     string
-	untuned *outputs.EvalLine // untuned may be nil, or come from an unfinished run.
+	untuned *outputs.EvalLine // untuned may be nil, or come from another run.
 }
 
 // score returns the task's first metric, as in the paper's Table 1. For a mixture, it is the mean of
@@ -42,31 +41,55 @@ func score(metrics dataset.Metrics) float64 {
 
 // collection holds the runs in some directories.
 type collection struct {
-	runs       []*run
-	unfinished []*outputs.JobFile
+	runs []*run
+	// files holds the job.json of each run that has started, by the name of its directory.
+	files map[string]*outputs.JobFile
+	// withUntuned holds those of the runs that have evaluated the untuned model.
+	withUntuned []*outputs.JobFile
 	// known holds the directories of all runs, including unfinished and planned ones.
 	known map[string]bool
 }
 
 // collect returns the runs in and below dirs.
 func collect(dirs ...string) (collection, error) {
-	c := collection{known: map[string]bool{}}
+	c := collection{known: map[string]bool{}, files: map[string]*outputs.JobFile{}}
 	for _, dir := range dirs {
 		if err := c.search(filepath.Clean(dir), searchDepth); err != nil {
 			return c, err
 		}
 	}
 
-	// Only one run of a sweep evaluates the untuned model. That score holds even if the run then diverges.
 	for _, r := range c.runs {
-		for _, other := range c.unfinished {
-			sameModel := other.Settings.ModelDigest == r.Settings.ModelDigest
-			if sameModel && examplesOf(other.Settings) == examplesOf(r.Settings) {
-				r.untuned = cmp.Or(r.untuned, other.UntunedEvaluation)
-			}
-		}
+		r.untuned = c.untunedOf(r.JobFile)
 	}
 	return c, nil
+}
+
+// untunedOf returns the strongest evaluation of a run's untuned model on its rows, or nil. Only one run
+// of a sweep has that evaluation, which holds even if the run then diverges.
+func (c *collection) untunedOf(f *outputs.JobFile) (strongest *outputs.EvalLine) {
+	for _, other := range c.withUntuned {
+		e := other.UntunedEvaluation
+		if sharesBaselines(f, other) && (strongest == nil || scoreOf(e).compare(scoreOf(strongest)) > 0) {
+			strongest = e
+		}
+	}
+	return strongest
+}
+
+// sharesBaselines reports whether two runs score one model on the same rows in the same metric.
+func sharesBaselines(a, b *outputs.JobFile) bool {
+	sameModel := a.Settings.ModelDigest == b.Settings.ModelDigest
+	return sameModel && scoredRowsOf(a) == scoredRowsOf(b) && metricOf(a) == metricOf(b)
+}
+
+// metricOf returns the name of a run's first metric, which is known from its start, or "".
+func metricOf(f *outputs.JobFile) string {
+	var trivial dataset.Baseline
+	if json.Unmarshal(f.Majority, &trivial) != nil || len(trivial.Metrics) == 0 {
+		return ""
+	}
+	return trivial.Metrics[0].Name
 }
 
 // searchDepth reaches the runs of a sweep's shards from the sweep's parent.
@@ -107,8 +130,11 @@ func (c *collection) search(dir string, depth int) error {
 
 func (c *collection) add(dir string, file *outputs.JobFile) error {
 	c.known[dir] = true
+	c.files[filepath.Base(dir)] = file
+	if file.UntunedEvaluation != nil {
+		c.withUntuned = append(c.withUntuned, file)
+	}
 	if !file.Finished {
-		c.unfinished = append(c.unfinished, file)
 		return nil
 	}
 	if slices.ContainsFunc(c.runs, func(r *run) bool { return r.dir == dir }) {
@@ -119,9 +145,7 @@ func (c *collection) add(dir string, file *outputs.JobFile) error {
 		return err
 	}
 
-	r := &run{
-		Key: filepath.Base(dir), JobFile: file, Evaluations: evaluations, dir: dir, untuned: file.UntunedEvaluation,
-	}
+	r := &run{Key: filepath.Base(dir), JobFile: file, Evaluations: evaluations, dir: dir}
 	for _, e := range evaluations {
 		if int64(e.Step) != file.AdapterStep {
 			continue

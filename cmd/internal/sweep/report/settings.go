@@ -1,148 +1,167 @@
 package report
 
 import (
-	"bytes"
 	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
 	"math"
 	"path/filepath"
+	"reflect"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+	"unicode"
 
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model/optim"
 )
 
-// settings maps the names in a run's job.json to their values. It has every field of the spec that
-// does not follow from the seed, so a new setting can never be averaged over by mistake.
+// settings holds what the user chose for a run, apart from the seed, by names in snake case. It has
+// every field of job.Settings, so a new setting can never be averaged over by mistake. It has nothing
+// that the job derives from its examples, because the seed may draw those.
 type settings map[string]string
 
-// initialAdapterNames maps the digest of each initial adapter to one of its names, so that runs share
-// a row even if they reach the adapter by different paths.
-func initialAdapterNames(runs []*run) map[string]string {
-	names := map[string]string{}
-	for _, r := range runs {
-		if chosen := r.Chosen(); chosen != nil && chosen.InitialAdapter != nil {
-			names[chosen.InitialAdapter.Digest] = filepath.Clean(chosen.InitialAdapter.Name)
-		}
-	}
-	return names
-}
+// fileNames maps the digest of an input to the first name under which a run has read it. Runs then
+// share a row even if they reach the input by different paths.
+type fileNames map[string]string
 
-func settingsOf(r *run, adapterNames map[string]string) settings {
+// settingsOf returns the settings of a run, and adds the names of its inputs to names.
+func settingsOf(r *run, names fileNames) settings {
 	spec := r.Settings
-	chosen := cmp.Or(r.Chosen(), &job.Settings{})
-	s := settings{}
-	s.add("", spec.Canonical())
+	chosen := *cmp.Or(r.Chosen(), &job.Settings{})
+	chosen.Optimizer = cmp.Or(chosen.Optimizer, optim.AdamW)
+	chosen.PromptLength = chosen.PromptVectors()
 
-	// A row's section and column show the first four. The others follow from the seed, or only from
-	// which run of a sweep has evaluated the untuned model.
-	for _, name := range []string{"model", "d_model", "task", "eval_split", "seed", "init_digest", "untuned_template"} {
+	s := settings{}
+	s.addFields("", reflect.ValueOf(chosen))
+	for _, config := range chosen.TaskConfigs {
+		s.addTask(config, len(chosen.TaskConfigs) > 1)
+	}
+	if chosen.Shots == 0 {
+		s["shots"] = allShots
+	}
+
+	// The seed is what a row averages over, and a sweep lets any one run score the untuned model.
+	delete(s, "seed")
+	delete(s, "skip_untuned")
+
+	// An input is identified by its contents. The model names a section, and the scored rows a column.
+	for _, name := range []string{"model", "val_data", "eval_split", "task_configs", "initial_adapter"} {
 		delete(s, name)
 	}
-	if spec.Steps != int64(spec.Epochs)*spec.StepsPerEpoch {
-		delete(s, "epochs") // The steps have overridden them.
+	s["model_digest"] = fmt.Sprintf("%.12s", spec.ModelDigest)
+	s.addInput(names, "data", trainingFile(chosen), cmp.Or(spec.PoolDigest, spec.TrainDigest))
+	s.addInput(names, "tokenizer", chosen.Tokenizer, spec.TokenizerDigest)
+	if initial := chosen.InitialAdapter; initial != nil {
+		s.addInput(names, "init", initial.Name, initial.Digest)
 	}
 
-	s["optimizer"] = cmp.Or(spec.Optimizer, optim.AdamW)
-	s["rounds_gradients"] = strconv.FormatBool(spec.RoundsGradients)
-	s["group_by_length"] = strconv.FormatBool(spec.GroupByLength)
-	s["warmup"] = fmt.Sprint(chosen.Warmup)
-	s["recipe"] = chosen.Recipe
-	s["init"] = chosen.Init
-	s["init_text"] = chosen.InitText
-	if initial := chosen.InitialAdapter; initial != nil {
-		s["init"] = adapterNames[initial.Digest]
-		s["init_adapter_digest"] = fmt.Sprintf("%.12s", initial.Digest)
-	}
+	// The device is a choice too, because it changes the result.
 	s["numerics"] = r.Numerics
 	if r.MixedFrom > 0 {
 		s["numerics"] += " and others"
-	}
-	if spec.PromptLength > 0 {
-		s["prompt_layers"] = cmp.Or(spec.PromptLayers, adapter.LayersInput)
-	}
-	if spec.Bottleneck == 0 {
-		delete(s, "bottleneck")
-	}
-	if s["head.class_weights"] != "" {
-		s["head.class_weights"] = "balanced"
-	}
-	if spec.Shots > 0 {
-		s.ignoreSample(chosen)
-	} else {
-		s["shots"] = allShots
 	}
 	return s
 }
 
 const allShots = "all"
 
-// add adds a JSON value, or each field of an object under a dotted name.
-func (s settings) add(name string, value json.RawMessage) {
-	var fields map[string]json.RawMessage
-	switch {
-	case name == "task_descriptions":
-		s[name] = ids.Sum(value).Short()
-	case strings.HasSuffix(name, "_digest"):
-		s[name] = fmt.Sprintf("%.12s", bytes.Trim(value, `"`))
-	case json.Unmarshal(value, &fields) == nil:
-		for field, inner := range fields {
-			s.add(strings.TrimPrefix(name+"."+field, "."), inner)
+// addInput sets the name and the digest of an input. path may be empty.
+func (s settings) addInput(names fileNames, setting, path, digest string) {
+	if _, known := names[digest]; !known && path != "" {
+		names[digest] = filepath.Base(path)
+	}
+	s[setting] = ""
+	if path != "" {
+		s[setting] = names[digest]
+	}
+	s[setting+"_digest"] = fmt.Sprintf("%.12s", digest)
+}
+
+// trainingFile returns the path of a job's training file, or else of its directory.
+func trainingFile(s job.Settings) string {
+	if len(s.TaskConfigs) == 1 {
+		return filepath.Join(s.Data, s.TaskConfigs[0].Files["train"])
+	}
+	return s.Data
+}
+
+// addTask adds the fields of a task config. If qualified is set, their names start with the task's.
+func (s settings) addTask(config dataset.TaskConfig, qualified bool) {
+	prefix := ""
+	if qualified {
+		prefix = config.Name + "."
+	}
+	config.Name = ""   // The setting "task" has it.
+	config.Files = nil // The digests identify them.
+	s.addFields(prefix, reflect.ValueOf(config))
+}
+
+// addFields adds the exported fields of a struct, including those that it embeds.
+func (s settings) addFields(prefix string, fields reflect.Value) {
+	for _, field := range reflect.VisibleFields(fields.Type()) {
+		if field.IsExported() && !field.Anonymous {
+			s[prefix+snakeCase(field.Name)] = valueText(fields.FieldByIndex(field.Index))
 		}
-	default:
-		s[name] = strings.NewReplacer(`"`, "", "[", "", "]", "").Replace(string(value))
 	}
 }
 
-// ignoreSample removes what a few-shot run derives from its examples, because its seed draws them.
-func (s settings) ignoreSample(chosen *job.Settings) {
-	if s["pool_digest"] == "" { // Version 0.6 did not record it.
-		s["data"] = chosen.Data
-	}
-	for name, derived := range map[string]bool{
-		"train_digest":      true,
-		"micro_batch":       chosen.MicroBatch == 0,
-		"max_source_length": chosen.FitSourceLength,
-		"max_target_length": chosen.FitTargetLength,
-		"eval_every":        chosen.EvalCount > 0,
-		"eval_sample":       chosen.EvalCount > 0,
-	} {
-		if derived {
-			s[name] = "from the sample"
-		}
-	}
+var wordBoundary = regexp.MustCompile(`([a-z0-9])([A-Z])`)
+
+func snakeCase(name string) string {
+	name = strings.ReplaceAll(name, "LoRA", "Lora")
+	return strings.ToLower(wordBoundary.ReplaceAllString(name, "${1}_$2"))
 }
 
-// These orders put causes before their consequences, so that a row is named "epochs = 5" and not by
-// the steps that follow from it, which differ between tasks. Other settings come between them.
-var (
-	causes = []string{
-		"recipe", "shots", "init", "init_text", "prompt_layers", "prompt_length", "bottleneck", "lora.r", "optimizer",
-		"lr", "batch_size", "init_from", "template", "warmup",
-	}
-	consequences = []string{
-		"epochs", "steps", "patience", "eval_every", "micro_batch", "task_descriptions", "train_digest", "eval_digest",
-		"pool_digest", "eval_sample",
-		"muon_parameters", "steps_per_epoch", "stop_after", "train_examples", "trainable_parameters", "warmup_steps",
-	}
-)
+// longestValue is the number of characters that a table shows of a value.
+const longestValue = 60
 
-// settingNames returns the names of the cells' settings in that order.
+// valueText formats a value for one line of a table. Different values have different texts.
+func valueText(value reflect.Value) string {
+	text := fmt.Sprint(value)
+	switch value.Kind() {
+	case reflect.Slice, reflect.Map, reflect.Pointer:
+		encoded, _ := json.Marshal(value.Interface()) // The value was decoded from JSON.
+		text = strings.TrimPrefix(string(encoded), "null")
+	}
+
+	if strings.ContainsFunc(text, unicode.IsControl) {
+		text = strconv.Quote(text)
+	}
+	if len([]rune(text)) > longestValue {
+		return fmt.Sprintf("%.*s… (%s)", longestValue, text, ids.Sum([]byte(text)).Short())
+	}
+	return text
+}
+
+// causes lists the settings on which the defaults of others depend, so that a row is named
+// "optimizer = muon" and not by the rate that follows from it.
+var causes = []string{
+	"recipe", "task", "shots", "init", "data", "head", "init_text", "prompt_layers", "prompt_length", "bottleneck",
+	"lora_rank", "optimizer", "lr", "batch_size", "steps", "epochs", "eval_every", "patience",
+}
+
+// settingNames returns the names of the cells' settings. The causes are first, and the digests last,
+// because they say the least.
 func settingNames(cells []*cell) []string {
 	all := settings{}
 	for _, c := range cells {
 		maps.Copy(all, c.settings)
 	}
-	others := slices.DeleteFunc(slices.Sorted(maps.Keys(all)), func(name string) bool {
-		return slices.Contains(causes, name) || slices.Contains(consequences, name)
+
+	place := func(name string) int {
+		if strings.HasSuffix(name, "_digest") {
+			return math.MaxInt
+		}
+		return placeIn(causes, name)
+	}
+	return slices.SortedFunc(maps.Keys(all), func(a, b string) int {
+		return cmp.Or(cmp.Compare(place(a), place(b)), cmp.Compare(a, b))
 	})
-	return slices.Concat(causes, others, consequences)
 }
 
 // describe returns the values of the named settings, as in ", lr = 0.3".

@@ -4,7 +4,6 @@ package report
 
 import (
 	"cmp"
-	"encoding/json"
 	"fmt"
 	"maps"
 	"math"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/sweep"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model/adapter"
 )
@@ -20,18 +20,26 @@ import (
 // samples holds one score per seed.
 type samples []float64
 
-// column identifies the examples and the metric of a score. Only scores of one column are comparable.
+// column identifies the rows and the metric of a score. Only scores of one column are comparable.
 type column struct {
-	task, metric, split, digest string
-	examples                    int
-	isSample                    bool
+	scoredRows
+	metric string
 }
 
-// examplesOf returns the column of a job without its metric.
-func examplesOf(spec job.Spec) column {
-	return column{
-		task: spec.Task, split: spec.EvalSplit, digest: cmp.Or(spec.EvalDigest, spec.TrainDigest),
-		examples: spec.EvalExamples, isSample: spec.MaxEvalSamples > 0,
+// scoredRows identifies the rows on which a run was scored, however it worded them.
+type scoredRows struct {
+	digest   string
+	examples int
+	isSample bool
+}
+
+func scoredRowsOf(f *outputs.JobFile) scoredRows {
+	spec := f.Settings
+	return scoredRows{
+		// Runs before version 0.8 lack the first digest, and cross-validation scores the training rows.
+		digest:   cmp.Or(f.EvalRowsDigest, spec.EvalDigest, spec.TrainDigest),
+		examples: spec.EvalExamples,
+		isSample: spec.MaxEvalSamples > 0,
 	}
 }
 
@@ -79,6 +87,7 @@ func (r *row) label() string { return r.method() + r.settings.describe(r.varied)
 type backbone struct {
 	name, digest string
 	rows         []*row
+	baselines    baselines
 }
 
 // grid arranges runs by model, configuration and task.
@@ -90,12 +99,12 @@ type grid struct {
 
 func newGrid(runs []*run) *grid {
 	g := &grid{}
-	adapterNames := initialAdapterNames(runs)
+	names := fileNames{}
 	for _, r := range runs {
-		g.add(r, settingsOf(r, adapterNames))
+		g.add(r, settingsOf(r, names))
 	}
 	slices.SortStableFunc(g.columns, func(a, b column) int {
-		return placeIn(dataset.PaperOrder(), a.task) - placeIn(dataset.PaperOrder(), b.task)
+		return placeIn(dataset.PaperOrder(), g.specOf(a).Task) - placeIn(dataset.PaperOrder(), g.specOf(b).Task)
 	})
 	slices.SortStableFunc(g.cells, func(a, b *cell) int { return a.spec().Dim - b.spec().Dim })
 
@@ -104,7 +113,9 @@ func newGrid(runs []*run) *grid {
 		if _, known := varied[c.method()]; !known {
 			varied[c.method()] = g.distinguish(c.method())
 		}
-		g.modelOf(c.spec()).add(&row{cell: c, cells: map[column]*cell{c.column: c}, varied: varied[c.method()]})
+		model := g.modelOf(c.spec())
+		model.baselines.add(c)
+		model.add(&row{cell: c, cells: map[column]*cell{c.column: c}, varied: varied[c.method()]})
 	}
 	for _, model := range g.models {
 		slices.SortStableFunc(model.rows, compareRows)
@@ -115,15 +126,9 @@ func newGrid(runs []*run) *grid {
 // add puts a run in its cell.
 func (g *grid) add(r *run, s settings) {
 	spec := r.Settings
-	col := examplesOf(spec)
-	col.metric = r.Metrics[0].Name
+	col := column{scoredRows: scoredRowsOf(r.JobFile), metric: r.Metrics[0].Name}
 	if strings.Contains(spec.Task, ",") {
 		col.metric = "mean"
-	}
-	for _, c := range g.cells {
-		if differOnlyInFormat(c.runs[0], r) {
-			col.digest = c.column.digest
-		}
 	}
 	if !slices.Contains(g.columns, col) {
 		g.columns = append(g.columns, col)
@@ -147,24 +152,59 @@ func (g *grid) add(r *run, s settings) {
 	}
 }
 
-// differOnlyInFormat reports whether two runs evaluate the same file with other templates. A digest
-// covers the formatted text, but such runs belong in one column.
-func differOnlyInFormat(a, b *run) bool {
-	x, y := a.Chosen(), b.Chosen()
-	if x == nil || y == nil || x.Task != y.Task || x.Data != y.Data || x.ValData != y.ValData {
-		return false
-	}
-	return x.Template != y.Template
+// cellsOf returns the cells of a column, of which there is at least one.
+func (g *grid) cellsOf(col column) []*cell {
+	return slices.DeleteFunc(slices.Clone(g.cells), func(c *cell) bool { return c.column != col })
 }
 
+// specOf returns the spec of one of a column's runs.
+func (g *grid) specOf(col column) job.Spec { return g.cellsOf(col)[0].spec() }
+
+// tasksOf returns the sorted names of the tasks that were scored in a column.
+func (g *grid) tasksOf(col column) (names []string) {
+	for _, c := range g.cellsOf(col) {
+		names = append(names, strings.Split(c.spec().Task, ",")...)
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// taskNumbers gives two columns the same number if they are versions of one task, which they are if
+// they share their rows or a task's name.
+func (g *grid) taskNumbers() map[column]int {
+	numbers := map[column]int{}
+	for i, col := range g.columns {
+		numbers[col] = i
+		names := g.tasksOf(col)
+		isShared := func(name string) bool { return slices.Contains(names, name) }
+		for _, other := range g.columns[:i] {
+			if other.digest == col.digest || slices.ContainsFunc(g.tasksOf(other), isShared) {
+				numbers[col] = numbers[other]
+			}
+		}
+	}
+	return numbers
+}
+
+// hasVersions reports whether a task has several columns.
+func (g *grid) hasVersions() bool {
+	numbers := slices.Sorted(maps.Values(g.taskNumbers()))
+	return len(slices.Compact(numbers)) < len(g.columns)
+}
+
+// hasAverage reports whether the columns are several distinct tasks. A mean over the versions of one
+// task would be a score that no run has achieved.
+func (g *grid) hasAverage() bool { return len(g.columns) > 1 && !g.hasVersions() }
+
 // distinguish returns the first settings that suffice to tell a method's cells apart, within each
-// model and column.
+// model and task. The defaults of two tasks may differ, although the user has chosen the same.
 func (g *grid) distinguish(method string) (varied []string) {
 	cells := slices.DeleteFunc(slices.Clone(g.cells), func(c *cell) bool { return c.method() != method })
+	tasks := g.taskNumbers()
 	countDistinct := func(names []string) int {
 		seen := map[string]bool{}
 		for _, c := range cells {
-			seen[fmt.Sprint(c.spec().ModelDigest, c.column, c.settings.describe(names))] = true
+			seen[fmt.Sprint(c.spec().ModelDigest, tasks[c.column], c.settings.describe(names))] = true
 		}
 		return len(seen)
 	}
@@ -190,7 +230,7 @@ func (g *grid) modelOf(spec job.Spec) *backbone {
 			name += fmt.Sprintf(" (%.8s)", spec.ModelDigest)
 		}
 	}
-	model := &backbone{name: name, digest: spec.ModelDigest}
+	model := &backbone{name: name, digest: spec.ModelDigest, baselines: newBaselines()}
 	g.models = append(g.models, model)
 	return model
 }
@@ -198,7 +238,7 @@ func (g *grid) modelOf(spec job.Spec) *backbone {
 // add merges a row into the one with its label, or appends it.
 func (b *backbone) add(r *row) {
 	for _, other := range b.rows {
-		if other.label() == r.label() {
+		if other.label() == r.label() && other.cells[r.column] == nil {
 			maps.Copy(other.cells, r.cells)
 			return
 		}
@@ -221,7 +261,7 @@ func compareRows(a, b *row) int {
 	return order
 }
 
-// average returns the mean of a value over all columns. It is NaN if any value is.
+// average returns the mean of a value over all columns. It is NaN if any value is. See hasAverage.
 func (g *grid) average(value func(column) float64) float64 {
 	var values samples
 	for _, col := range g.columns {
@@ -231,42 +271,6 @@ func (g *grid) average(value func(column) float64) float64 {
 }
 
 func (r *row) mean(col column) float64 { return r.cells[col].scores().mean() }
-
-// baseline is a score without training.
-type baseline struct {
-	name     string
-	score    float64 // score is NaN if no run has this baseline.
-	examples int
-}
-
-// baselineNames is indexed like the result of baselines.
-var baselineNames = [...]string{"Trivial baseline", "Untuned model"}
-
-// baselines returns the trivial baseline and the untuned model of a column. Among several evaluations
-// of the untuned model, it takes the best of those with the most examples.
-func (b *backbone) baselines(col column) [2]baseline {
-	trivial := baseline{score: math.NaN(), examples: col.examples}
-	untuned := baseline{score: math.NaN()}
-	for _, row := range b.rows {
-		for _, r := range cmp.Or(row.cells[col], &cell{}).runs {
-			var majority dataset.Baseline
-			if json.Unmarshal(r.Majority, &majority) == nil { // It is absent otherwise.
-				trivial.name = majority.Name
-				trivial.score = score(majority.Metrics)
-			}
-
-			var metrics dataset.Metrics
-			if r.untuned == nil || json.Unmarshal(r.untuned.Metrics, &metrics) != nil {
-				continue
-			}
-			found := baseline{score: score(metrics), examples: int(r.untuned.Examples)}
-			if cmp.Or(found.examples-untuned.examples, cmp.Compare(found.score, untuned.score)) > 0 {
-				untuned = found
-			}
-		}
-	}
-	return [2]baseline{trivial, untuned}
-}
 
 // mean is the average; NaN without samples.
 func (s samples) mean() float64 {

@@ -6,6 +6,7 @@ import (
 	"encoding/csv"
 	"fmt"
 	"math"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,17 +16,24 @@ import (
 	"github.com/dptune/dpt/internal/format"
 )
 
-// heading names a column's task and metric, and its data if another column has the same task.
+// heading names a column's task and metric, and its data if the task has several columns.
 func (g *grid) heading(col column) string {
-	text := col.task + " " + col.metric
-	if task, err := dataset.Lookup(col.task); err == nil && task.Embedded() && col.task != dataset.Pairs {
-		text = task.Heading()
-	} else if col.task == dataset.Custom {
+	spec := g.specOf(col)
+	isOtherTask := func(c *cell) bool { return c.spec().Task != spec.Task }
+	task, err := dataset.Lookup(spec.Task)
+
+	text := spec.Task + " " + col.metric
+	switch {
+	case spec.Task == dataset.Custom || slices.ContainsFunc(g.cellsOf(col), isOtherTask):
 		text = col.metric
+	case err == nil && task.Embedded() && spec.Task != dataset.Pairs:
+		text = task.Heading()
 	}
 
-	if slices.ContainsFunc(g.columns, func(other column) bool { return other.task == col.task && other != col }) {
-		text += fmt.Sprintf(", %s %.8s", col.split, col.digest)
+	numbers := g.taskNumbers()
+	isVersion := func(other column) bool { return numbers[other] == numbers[col] && other.digest != col.digest }
+	if slices.ContainsFunc(g.columns, isVersion) {
+		text += fmt.Sprintf(", %s %.8s", g.sourceOf(col), col.digest)
 	}
 	if col.isSample {
 		text += fmt.Sprintf(", sample of %d", col.examples)
@@ -33,9 +41,18 @@ func (g *grid) heading(col column) string {
 	return text
 }
 
+// sourceOf names the file of a column's rows if the user chose one, and otherwise their split.
+func (g *grid) sourceOf(col column) string {
+	r := g.cellsOf(col)[0].runs[0]
+	if chosen := r.Chosen(); chosen != nil && chosen.ValData != "" {
+		return filepath.Base(chosen.ValData)
+	}
+	return r.Settings.EvalSplit
+}
+
 // scoresTable combines the paper's Tables 1 and 3, below the baselines of each model.
-func (g *grid) scoresTable() *table {
-	t := &table{Head: []string{"Method", "Parameters", "Seeds"}, Texts: 1, Scores: 3}
+func (g *grid) scoresTable() *Table {
+	t := &Table{Head: []string{"Method", "Parameters", "Seeds"}, Texts: 1, Scores: 3}
 	for _, col := range g.columns {
 		t.Head = append(t.Head, g.heading(col))
 	}
@@ -43,8 +60,8 @@ func (g *grid) scoresTable() *table {
 
 	for _, model := range g.models {
 		section := group{Name: model.name}
-		for i := range baselineNames {
-			section.Rows = append(section.Rows, g.baselineLine(model, i))
+		for _, b := range model.baselines.list() {
+			section.Rows = append(section.Rows, g.baselineLine(b))
 		}
 		for _, r := range model.rows {
 			section.Rows = append(section.Rows, g.scoreLine(r))
@@ -55,26 +72,22 @@ func (g *grid) scoresTable() *table {
 }
 
 func (g *grid) withAverage(line []string, average string) []string {
-	if len(g.columns) == 1 {
+	if !g.hasAverage() {
 		return line
 	}
 	return append(line, average)
 }
 
-func (g *grid) baselineLine(model *backbone, kind int) []string {
-	line := []string{baselineNames[kind], "", ""}
+func (g *grid) baselineLine(b baseline) []string {
+	line := []string{b.name, "", ""}
 	for _, col := range g.columns {
-		b := model.baselines(col)[kind]
-		if !strings.Contains(line[0], b.name) {
-			line[0] += ", " + b.name
-		}
-		text := percent(b.score)
-		if 0 < b.examples && b.examples < col.examples {
-			text += fmt.Sprintf(" (sample of %d)", b.examples)
+		text := percent(b.score(col))
+		if examples := b.scores[col].examples; 0 < examples && examples < col.examples {
+			text += fmt.Sprintf(" (sample of %d)", examples)
 		}
 		line = append(line, text)
 	}
-	return g.withAverage(line, percent(g.average(func(col column) float64 { return model.baselines(col)[kind].score })))
+	return g.withAverage(line, percent(g.average(b.score)))
 }
 
 func (g *grid) scoreLine(r *row) []string {
@@ -100,16 +113,19 @@ func (g *grid) scoreLine(r *row) []string {
 
 // settingsTables lists every setting. differing has those in which two rows differ, with one line per
 // row, and shared has the others.
-func (g *grid) settingsTables() (differing, shared *table) {
-	differing = &table{Head: []string{"Method"}}
-	shared = &table{Head: []string{"Setting", "Value"}, Texts: 2, Groups: []group{{}}}
+func (g *grid) settingsTables() (differing, shared *Table) {
+	differing = &Table{Head: []string{"Method"}}
+	shared = &Table{Head: []string{"Setting", "Value"}, Texts: 2, Groups: []group{{}}}
+	tasks := g.taskNumbers()
 	representatives := map[column]*cell{}
+	ofTask := map[int]*cell{}
 	for _, c := range g.cells {
 		representatives[c.column] = c
+		ofTask[tasks[c.column]] = c
 	}
 
 	for _, name := range settingNames(g.cells) {
-		differs := func(c *cell) bool { return c.settings[name] != representatives[c.column].settings[name] }
+		differs := func(c *cell) bool { return c.settings[name] != ofTask[tasks[c.column]].settings[name] }
 		if slices.ContainsFunc(g.cells, differs) {
 			differing.Head = append(differing.Head, name)
 		} else if value := g.valueOf(name, representatives); value != absent {
@@ -117,10 +133,8 @@ func (g *grid) settingsTables() (differing, shared *table) {
 		}
 	}
 
-	// The table of scores has these two.
-	differing.Head = slices.DeleteFunc(differing.Head, func(name string) bool {
-		return name == "method" || name == "trainable_parameters"
-	})
+	// The name of a row has its method.
+	differing.Head = slices.DeleteFunc(differing.Head, func(name string) bool { return name == "method" })
 	differing.Texts = len(differing.Head)
 	for _, model := range g.models {
 		section := group{Name: model.name}
@@ -158,8 +172,9 @@ func (g *grid) valueOf(name string, cells map[column]*cell) string {
 func (g *grid) splits() string {
 	var list []string
 	for _, col := range g.columns {
-		text := fmt.Sprintf("%d examples of split %s", col.examples, col.split)
-		if col.split == job.CrossValidation {
+		split := g.specOf(col).EvalSplit
+		text := fmt.Sprintf("%d examples of split %s", col.examples, split)
+		if split == job.CrossValidation {
 			text = "cross-validation"
 		}
 		list = append(list, g.heading(col)+": "+text)
@@ -167,8 +182,8 @@ func (g *grid) splits() string {
 	return strings.Join(list, "; ")
 }
 
-func runsTable(runs []*run) *table {
-	t := &table{Head: []string{"run", "score", "best step", "steps", "time"}, Texts: 1, Groups: []group{{}}}
+func runsTable(runs []*run) *Table {
+	t := &Table{Head: []string{"run", "score", "best step", "steps", "time"}, Texts: 1, Groups: []group{{}}}
 	for _, r := range runs {
 		t.Groups[0].Rows = append(t.Groups[0].Rows, []string{
 			r.Key, percent(score(r.Metrics)), fmt.Sprint(r.AdapterStep), fmt.Sprint(r.Step),
@@ -180,24 +195,26 @@ func runsTable(runs []*run) *table {
 
 // csv encodes every cell with its baselines and all of its settings.
 func (g *grid) csv() ([]byte, error) {
-	names := settingNames(g.cells)
+	names := slices.DeleteFunc(settingNames(g.cells), func(name string) bool { return name == "task" })
 	records := [][]string{append([]string{
 		"model", "row", "task", "metric", "seeds", "mean", "standard_deviation", "min", "max",
-		"trivial_baseline", "untuned", "untuned_examples",
+		"trivial_baseline", "untuned", "untuned_examples", "initial_adapter",
 	}, names...)}
 
 	for _, model := range g.models {
+		b := model.baselines
 		for _, col := range g.columns {
-			baselines := model.baselines(col)
 			for _, r := range model.rows {
 				s := r.cells[col].scores()
 				if len(s) == 0 {
 					continue
 				}
 				record := []string{
-					model.name, r.label(), col.task, col.metric, strconv.Itoa(len(s)),
+					model.name, r.label(), r.cells[col].spec().Task, col.metric, strconv.Itoa(len(s)),
 					exact(s.mean()), exact(s.deviation()), exact(slices.Min(s)), exact(slices.Max(s)),
-					exact(baselines[0].score), exact(baselines[1].score), strconv.Itoa(baselines[1].examples),
+					exact(b.trivial.score(col)), exact(b.untuned.score(col)),
+					strconv.Itoa(b.untuned.scores[col].examples),
+					exact(b.initial[r.settings["init_digest"]].score(col)),
 				}
 				for _, name := range names {
 					record = append(record, r.cells[col].settings[name])

@@ -59,8 +59,7 @@ func (d *Dashboard) Watch(jobs coordpb.JobsClient) { d.jobs.Store(&jobs) }
 // WatchReplicas sets the service that lists replicas.
 func (d *Dashboard) WatchReplicas(replicas coordpb.ReplicasClient) { d.replicas.Store(&replicas) }
 
-// WatchSweep shows the local sweep in dir with its figures, instead of inferring sweeps from job
-// names. Call it before Register.
+// WatchSweep adds the table and the figures of the sweep in dir, whose runs are the watched jobs.
 func (d *Dashboard) WatchSweep(dir string) { d.sweeps.dir = dir }
 
 func (d *Dashboard) client() (coordpb.JobsClient, error) {

@@ -1,6 +1,7 @@
 package dashboard
 
 import (
+	"encoding/json"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -10,21 +11,13 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/dptune/dpt/cmd/internal/status/rundir"
 	"github.com/dptune/dpt/cmd/internal/sweep"
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/internal/testutil"
 )
-
-// run returns a sweep job, which is finished if accuracy is positive. Tables must show the
-// accuracy, not the score.
-func run(name string, accuracy float64) *coordpb.Job {
-	j := &coordpb.Job{Id: "id-" + name, Name: name, Status: "queued"}
-	if accuracy > 0 {
-		metrics := fmt.Appendf(nil, `{"accuracy":%v,"f1":0}`, accuracy)
-		j.Status = "finished"
-		j.Best = &coordpb.JobEvaluation{Score: accuracy / 2, Metrics: metrics}
-	}
-	return j
-}
 
 // text replaces each HTML tag with a space.
 func text(html string) string {
@@ -36,64 +29,60 @@ func text(html string) string {
 	return strings.Join(strings.Fields(b.String()), " ")
 }
 
-func TestSweepsOfAQueue(t *testing.T) {
-	failed := run("s.t5-cb-dpt-c20-b10-lr1-0123abcd-seed2", 0)
-	failed.Status = "failed"
-	var s sweeps
-
-	list := &coordpb.JobList{Jobs: []*coordpb.Job{
-		run("s.t5-cb-dpt-c20-b10-lr1-0123abcd-seed1", 80),
-		failed,
-		run("lr-0.3", 99), // This job is not part of a sweep.
-		run("s.t5-cb-dpt-c20-b10-lr1-0123abcd-seed2.2", 90),
-		run("s.t5-wic-pt-c20-lr1-0123abcd-seed1", 0),
-		run("s.t6-cb-pt-c20-lr1-0123abcd-seed1", 70),
-		run("later.t5-cb-pt-c20-lr1-0123abcd-seed1", 60),
-	}}
-
-	html := string(s.get(list))
-	const want = "Sweep later.t5 1 of 1 run finished Method cb pt c20 lr1 60.00 % 1 " +
-		"Sweep s.t5 2 of 3 runs finished Method cb wic dpt c20 b10 lr1 85.00 % 1 2 pt c20 lr1 3 " +
-		"Sweep s.t6 1 of 1 run finished Method cb pt c20 lr1 70.00 % 4 Cells show"
-	got := text(html)
-	assert.Truef(t, strings.HasPrefix(got, want), "the page shows %q, want %q", got, want)
-
-	for _, want := range []string{
-		`title="run 2, seed 2: finished, accuracy 90.0, f1 0.0" ` +
-			`href="/?job=id-s.t5-cb-dpt-c20-b10-lr1-0123abcd-seed2.2"`,
-		`title="run 3, seed 1: queued"`,
-	} {
-		assert.Contains(t, html, want)
-	}
-
-	for range 10 {
-		s.get(&coordpb.JobList{})
-	}
-
-	assert.Equal(t, html, string(s.get(list)), "the same list was rendered differently")
-	assert.LessOrEqual(t, len(s.cache), 4, "the same list was rendered differently")
-	assert.Empty(t, (&sweeps{}).get(&coordpb.JobList{Jobs: []*coordpb.Job{run("a", 1)}}))
-}
-
-// A local sweep also shows unsubmitted runs and figures.
-func TestSweepOfADirectory(t *testing.T) {
-	dir := filepath.Join(t.TempDir(), "mine")
-	var plan sweep.Plan
-	for i := range 6 {
-		plan.Runs = append(plan.Runs, sweep.PlannedRun{Name: fmt.Sprintf("t5-cb-dpt-lr1-%08d-seed%d", i/3, i%3)})
-	}
-	require.NoError(t, os.Mkdir(dir, 0o755))
+// serveSweep serves a sweep of three seeds, of which two have scored 30 and 40. Only the first has
+// evaluated the untuned model, which scores 41.
+func serveSweep(t *testing.T) (addr string) {
+	dir := t.TempDir()
+	plan := sweep.Plan{Runs: []sweep.PlannedRun{{Name: "seed1"}, {Name: "seed2"}, {Name: "seed3"}}}
 	require.NoError(t, plan.Write(dir))
-	require.NoError(t, os.WriteFile(filepath.Join(dir, "scores.svg"), []byte("<svg/>"), 0o644))
+	testutil.WriteFile(t, filepath.Join(dir, "scores.svg"), []byte("<svg/>"))
+
+	for i, accuracy := range []int{30, 40} {
+		f := outputs.JobFile{
+			Status: coordpb.StatusFinished, Finished: true, Step: 1, AdapterStep: 1,
+			Settings: job.Spec{Task: "rte", Steps: 1, Seed: uint64(i)}, Majority: []byte(`{"accuracy":20}`),
+		}
+		f.Settings.Method = "dpt"
+		if i == 0 {
+			f.Untuned = []byte(`{"accuracy":41}`)
+			f.UntunedEvaluation = &outputs.EvalLine{Metrics: f.Untuned}
+		}
+		data, err := json.Marshal(f)
+		require.NoError(t, err)
+
+		run := filepath.Join(dir, sweep.RunsDir, plan.Runs[i].Name)
+		require.NoError(t, os.MkdirAll(run, 0o755))
+		testutil.WriteFile(t, filepath.Join(run, "job.json"), data)
+		line := fmt.Appendf(nil, `{"step":1,"score":%d,"metrics":{"accuracy":%[1]d}}`, accuracy)
+		testutil.WriteFile(t, filepath.Join(run, "eval.jsonl"), line)
+	}
+
 	var d Dashboard
 	d.WatchSweep(dir)
-	html := string(d.sweeps.get(&coordpb.JobList{Jobs: []*coordpb.Job{run("mine."+plan.Runs[0].Name, 70)}}))
-	got := text(html)
-	assert.Contains(t, got, "1 of 6 runs finished")
-	assert.Contains(t, got, "70.00 % 1 2 3 dpt lr1 (variant 2) 4 5 6")
-	assert.Contains(t, html, `src="/figures/scores.svg?`, "missing figure in")
+	d.Watch(rundir.Reader{Dir: dir}.JobsClient())
+	return serveDashboard(t, &d)
+}
 
-	addr := serveDashboard(t, &d)
+func TestSweepOpensWithItsReport(t *testing.T) {
+	_, html := get(t, serveSweep(t))
+	beforeJob, _, _ := strings.Cut(html, `<div id="head">`)
+	assert.Contains(t, text(beforeJob), "2 of 3 runs are finished")
+	assert.Contains(t, text(beforeJob), "majority class 20.00 Untuned model 41.00 DPT 0 2 35.00 ± 7.07")
+	assert.Contains(t, beforeJob, `href="/?job=seed2"`)
+	assert.Contains(t, beforeJob, `src="/figures/scores.svg?`)
+}
+
+func TestEveryRunOfASweepHasTheUntunedBaseline(t *testing.T) {
+	addr := serveSweep(t)
+	for _, run := range []string{"seed1", "seed2"} {
+		_, html := get(t, addr+"/?job="+run)
+		assert.Contains(t, text(html), "does not beat the untuned model (41", run)
+		assert.Contains(t, text(html), "untuned model: accuracy 41.0", run)
+	}
+}
+
+func TestOnlyFiguresOfASweepAreServed(t *testing.T) {
+	addr := serveSweep(t)
 	for path, code := range map[string]int{
 		"/figures/scores.svg": 200, "/figures/other.svg": 404, "/figures/sweep.json": 404, "/figures/..%2fa.svg": 404,
 	} {

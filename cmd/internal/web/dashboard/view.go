@@ -5,11 +5,12 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"html/template"
 	"net/http"
 	"slices"
 	"strings"
 	"time"
+
+	"google.golang.org/protobuf/proto"
 
 	"github.com/dptune/dpt/cmd/internal/status/jobview"
 	"github.com/dptune/dpt/coordinator/coordpb"
@@ -170,7 +171,7 @@ func parseScores(data []byte) (scores dataset.Baseline) {
 func (v *view) baselines() (list []baseline) {
 	spec := v.comparedSpec()
 	trivial := parseScores(v.Job.GetMajority())
-	untuned := parseScores(v.Job.GetUntuned())
+	untuned := parseScores(v.WithBaselines().GetUntuned())
 	untuned.Name = jobview.BaselineName(v.Job, jobview.Untuned)
 	initial := parseScores(jobview.InitialEvaluation(v.Job).GetMetrics())
 	initial.Name = jobview.Initial
@@ -387,8 +388,28 @@ func (v *view) Next() string {
 // MoreJobs returns the number of jobs that Jobs omits.
 func (v *view) MoreJobs() int { return max(0, len(v.list.GetJobs())-shownJobs) }
 
-// Sweeps returns the rendered sweep tables.
-func (v *view) Sweeps() template.HTML { return v.sweeps.get(v.list) }
+// Sweep returns the sweep that the job belongs to, or nil.
+func (v *view) Sweep() *sweepView { return v.sweeps.get(v.list) }
+
+// OpensWithSweep reports whether the comparison precedes the job, because the URL selects no run.
+func (v *view) OpensWithSweep() bool { return v.Selected == "" && v.Sweep() != nil }
+
+// WithBaselines returns the job, which may be nil. In a sweep, it has the untuned model of the sweep's
+// table, because only one of the runs evaluates that.
+func (v *view) WithBaselines() *coordpb.Job {
+	sweep := v.Sweep()
+	if v.Job == nil || sweep == nil || sweep.Err != nil {
+		return v.Job
+	}
+	untuned := sweep.Untuned(v.Job.Name)
+	if untuned == nil {
+		return v.Job
+	}
+
+	j := proto.CloneOf(v.Job)
+	j.Untuned = untuned.Metrics
+	return j
+}
 
 // Leader returns the leader's ID.
 func (v *view) Leader() string { return v.list.GetLeader() }
