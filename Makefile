@@ -282,10 +282,11 @@ bin/python/installed: internal/dev/scripts/parity/requirements-cards.txt
 python-test: export PYTHONDONTWRITEBYTECODE :=
 python-test: export PYTHONPYCACHEPREFIX := $(CURDIR)/bin/python-bytecode
 python-test: export OMP_NUM_THREADS := 1
-python-test: build bin/python/installed ## Test the wheel, model cards, trackers and tutorial (DPT_TEST_DATA).
+python-test: build bin/python/installed ## Test the wheel, model cards, trackers, clients and tutorial (DPT_TEST_DATA).
 	deploy/release/test-wheel $(python_env)/bin/python bin/dpt
 	$(python_env)/bin/python internal/dev/scripts/parity/check_cards.py bin/dpt --also bin/python/oldest $(CARDS_FLAGS)
 	$(python_env)/bin/python internal/dev/scripts/parity/check_trackers.py bin/dpt
+	$(python_env)/bin/python internal/dev/scripts/parity/check_clients.py bin/dpt
 	DPT_TEST_PYTHON='$(CURDIR)/$(python_env)/bin/python' $(gotest) -count=1 -run '^TestTutorial$$' \
 	  ./internal/dev/e2e/process
 

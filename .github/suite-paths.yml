@@ -32,7 +32,8 @@ browser-test:
 python-test:
   - *build
   - [coordinator/outputs/**, model/adapter/**, model/pretrained/**, deploy/release/**, internal/dev/scripts/parity/**]
-  - [docs/tutorial.md, docs/examples/**]
+  - [dataset/*.go, dataset/tasks/**, cmd/internal/web/httpapi/**]
+  - [docs/tutorial.md, docs/how-to/serving.md, docs/examples/**]
 k8s-test:
   - *build
   - deploy/**

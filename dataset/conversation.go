@@ -69,6 +69,15 @@ func (d TaskConfig) OptionalFields() []string {
 	return slices.DeleteFunc(fields, func(name string) bool { return name == d.Messages || name == d.Completion })
 }
 
+// AppendedFields returns the optional fields whose texts follow that of a prompt's last message, as
+// Alpaca's input follows its instruction.
+func (d TaskConfig) AppendedFields() []string {
+	optional := d.OptionalFields()
+	return slices.DeleteFunc([]string{contextField, inputField}, func(name string) bool {
+		return !slices.Contains(optional, name)
+	})
+}
+
 // ConversationColumns recognizes the columns of OpenAI's, ShareGPT's, TRL's, Alpaca's and Dolly's
 // formats. It returns TaskConfig.Messages and TaskConfig.Completion, which are empty for other
 // columns.

@@ -58,17 +58,29 @@ func (t Task) Fields(tmpl Template) ([]string, error) {
 	return t.spec.templates[tmpl].source.fields(), nil
 }
 
-// Example renders the source of a row exactly as in training. The row needs only the fields
-// that Fields returns. MultiRC and ReCoRD rows use the Hugging Face layout, with one answer or
-// query per row.
+// Example is like [Task.Examples] for a row with one question.
 func (t Task) Example(tmpl Template, row Row) (Example, error) {
+	examples, err := t.Examples(tmpl, row)
+	if err != nil {
+		return Example{}, err
+	}
+	if len(examples) != 1 {
+		return Example{}, fmt.Errorf("the row has %d questions, want one; pass such rows in a file", len(examples))
+	}
+	return examples[0], nil
+}
+
+// Examples renders the sources of a row exactly as in training. The row needs only the fields that
+// Fields returns, and then has one example. In SuperGLUE's layout, a passage of ReCoRD has one for each
+// query, and a passage of MultiRC one for each answer.
+func (t Task) Examples(tmpl Template, row Row) ([]Example, error) {
 	if t.spec == nil {
-		return Example{}, errNoTask
+		return nil, errNoTask
 	}
 
 	tmpl, err := t.template(tmpl)
 	if err != nil {
-		return Example{}, err
+		return nil, err
 	}
 
 	b := newBuilder(t.spec, tmpl, splitTest)
@@ -76,11 +88,7 @@ func (t Task) Example(tmpl Template, row Row) (Example, error) {
 	o := row.object()
 	b.parse(o)
 	if !o.OK() {
-		return Example{}, o.Err()
+		return nil, o.Err()
 	}
-	if len(b.eval) != 1 {
-		return Example{}, fmt.Errorf("the row has %d questions, want one", len(b.eval))
-	}
-
-	return b.eval[0], nil
+	return b.eval, nil
 }

@@ -147,11 +147,6 @@ func (t Task) TruncatesEnd(tmpl Template) bool {
 	return t.spec != nil && t.spec.superGLUE && tmpl != T5 && tmpl != Record
 }
 
-// Preprocesses reports whether a source needs more than a row's fields in the template.
-func (t Task) Preprocesses() bool {
-	return t.spec != nil && (t.spec.rules.parse != nil || t.Conversational())
-}
-
 // LabelNames returns the display name of each class, in class order.
 func (t Task) LabelNames() []string {
 	if t.spec == nil {

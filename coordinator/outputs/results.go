@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/dptune/dpt/coordinator/ids"
@@ -14,7 +15,6 @@ import (
 	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/numeric"
 	"github.com/dptune/dpt/internal/sleep"
-	"github.com/dptune/dpt/model/adapter"
 )
 
 // blobPoll is the polling interval while waiting for a finished job's blob.
@@ -26,20 +26,17 @@ type result struct {
 	state      []byte          // Nil if the state is a blob.
 	blob       ids.Blob        // The zero value if the state is inline.
 	evaluation *fsm.Evaluation // Nil if the state was not evaluated.
+	scores     scores          // Those of the whole job.
 }
 
 // resultsOf returns the state with the best evaluation, or the last state if there is none, and the
 // last state.
 func resultsOf(m *fsm.Machine) (best, last result) {
-	last = result{step: m.Step(), state: m.State(), blob: m.Blob()}
+	all := scores{evaluations: slices.Clone(m.Evaluations()), majority: m.Baselines().Majority, untuned: m.Untuned()}
+	last = result{step: m.Step(), state: m.State(), blob: m.Blob(), scores: all}
 	best = last
 	if b := m.Best(); b != nil {
-		best = result{step: b.Step, state: b.State, blob: b.Blob}
-		for _, e := range m.Evaluations() {
-			if e.Step == b.Step {
-				best.evaluation = &e
-			}
-		}
+		best = result{step: b.Step, state: b.State, blob: b.Blob, evaluation: all.at(b.Step), scores: all}
 	}
 	return best, last
 }
@@ -128,7 +125,7 @@ func (r *recorder) export(from result, final bool) error {
 	e := job.Export{Dir: r.opts.Dir, Step: from.step, Final: final}
 	var errParams, err error
 	e.Params, errParams = r.opts.Blobs.Params(from.state, from.blob, r.job.Spec.Parameters)
-	e.Facts, err = about(r.job.Spec, from.evaluation)
+	e.Facts, err = from.scores.facts(r.job.Spec, from.step)
 	err = cmp.Or(errParams, err)
 	if err == nil {
 		err = r.job.Export(r.work, e)
@@ -138,31 +135,4 @@ func (r *recorder) export(from result, final bool) error {
 	}
 
 	return err
-}
-
-// about returns the training facts for an adapter's model card. evaluation may be nil.
-func about(spec job.Spec, evaluation *fsm.Evaluation) ([]adapter.Fact, error) {
-	facts := []adapter.Fact{
-		{Name: "training data", Value: fmt.Sprintf("%d examples, SHA-256 %s", spec.TrainExamples, spec.TrainDigest)},
-		{Name: "training", Value: fmt.Sprintf("batches of %d, learning rate %v, at most %d source tokens",
-			spec.BatchSize, spec.LR, spec.MaxSourceLength)},
-	}
-
-	if evaluation == nil {
-		return facts, nil
-	}
-
-	metrics, err := metricsOf(*evaluation)
-	if err != nil {
-		return nil, err
-	}
-
-	extent := "the"
-	if evaluation.Sampled {
-		extent = "a sample of"
-	}
-	return append(facts, adapter.Fact{
-		Name:  "evaluation",
-		Value: fmt.Sprintf("%v, on %s %d examples of %s", metrics, extent, evaluation.Examples, evaluation.Split),
-	}), nil
 }

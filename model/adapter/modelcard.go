@@ -2,22 +2,16 @@ package adapter
 
 import (
 	"bytes"
-	"embed"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"strings"
-	"text/template"
 
 	"github.com/dptune/dpt/dataset"
 )
 
 // adapterCard is the file name of the model card.
 const adapterCard = "README.md"
-
-// snippets holds the templates of the cards' Python code, which "make python-test" runs.
-//
-//go:embed *.py.tmpl
-var snippets embed.FS
 
 // Fact is a line of a model card, such as {"training data", "250 examples"}.
 type Fact struct{ Name, Value string }
@@ -39,7 +33,7 @@ var metadataFacts = []Fact{
 }
 
 // card renders a model card that describes the adapter and how to load it.
-func card(file File, model Base, baseModel string, hasTokenizer bool, about []Fact) []byte {
+func card(file File, model Base, baseModel string, hasModule bool, about []Fact) []byte {
 	var b strings.Builder
 	pipeline := "text2text-generation"
 	tag := "prompt-tuning"
@@ -98,7 +92,20 @@ func card(file File, model Base, baseModel string, hasTokenizer bool, about []Fa
 
 	b.WriteString("\n## How to use it\n\nReplace ADAPTER with this directory or its name on the hub. " +
 		"Run `dpt predict ADAPTER`, or in Python:\n\n")
-	writeUsage(&b, file, model, hasTokenizer)
+	switch {
+	case hasModule:
+		fmt.Fprintf(&b, moduleUsage, exampleRow(file))
+		if file.LoadsInPEFT() {
+			b.WriteString(peftAlternative)
+		}
+	case model.DecoderOnly:
+		b.WriteString(decoderUsage)
+		if file.LoRA == nil {
+			b.WriteString(paddingWarning)
+		}
+	default:
+		b.WriteString(peftUsage)
+	}
 	if baseModel == "" {
 		b.WriteString("\nFirst name the base model with `dpt export ADAPTER --model MODEL`. " +
 			"`dpt model export` writes the embedded one, which is a toy whose scores mean nothing.\n")
@@ -106,54 +113,51 @@ func card(file File, model Base, baseModel string, hasTokenizer bool, about []Fa
 	return []byte(b.String())
 }
 
-// writeUsage writes the Python code that loads an adapter, and how to call it.
-func writeUsage(b *strings.Builder, file File, model Base, hasTokenizer bool) {
-	snippet := "modelcard_seq2seq.py.tmpl"
-	usage := "Call `predict` with the template's fields as keyword arguments.\n"
-	switch {
-	case !file.LoadsInPEFT():
-		snippet = "modelcard_module.py.tmpl"
-		usage = "`model.predict(rows)` returns what `dpt predict` does. A row is a text, or a dict of the " +
-			"template's\nfields. The tokenizer applies the template, so pass it the same rows. Loading fails " +
-			"unless the\nmodel reproduces a recorded probe.\n"
-	case model.DecoderOnly:
-		snippet = "modelcard_decoder.py.tmpl"
-		if file.LoRA == nil {
-			usage += "Do not pad batches on the left: PEFT puts the padding between the prompt and the text.\n"
-		}
+// These texts say how to use an adapter in Python. "make python-test" runs their code.
+const (
+	moduleUsage = "```python\n" + `from transformers import AutoConfig
+
+model = AutoConfig.from_pretrained("ADAPTER", trust_remote_code=True).load_model()
+print(model.predict([%s]))
+` + "```\n\n`predict` takes the rows that `dpt predict` takes, and returns the same predictions. Loading fails\n" +
+		"unless the model reproduces a recorded probe.\n"
+
+	peftAlternative = "\nPEFT also loads the adapter, with `AutoPeftModelForSeq2SeqLM`, but does not apply the " +
+		"template.\n"
+
+	peftUsage = "```python\n" + `from peft import AutoPeftModelForSeq2SeqLM
+
+model = AutoPeftModelForSeq2SeqLM.from_pretrained("ADAPTER")
+` + "```\n\nPEFT does not apply the template. To add a loader that does, run\n`dpt export ADAPTER --model MODEL`.\n"
+
+	decoderUsage = "```python\n" + `from peft import AutoPeftModelForCausalLM
+from transformers import AutoTokenizer
+
+model = AutoPeftModelForCausalLM.from_pretrained("ADAPTER", dtype="float32")
+tokenizer = AutoTokenizer.from_pretrained("ADAPTER")
+` + "```\n\nFill the template, and pass the text as the user's message to `tokenizer.apply_chat_template`. To\n" +
+		"match `dpt predict`, call `model.generate` with `do_sample=False` and `repetition_penalty=1.0`.\n"
+
+	paddingWarning = "Do not pad batches on the left: PEFT puts the padding between the prompt and the text.\n"
+)
+
+// exampleRow returns a row of the adapter's first task as a Python value, with placeholders.
+func exampleRow(file File) string {
+	const placeholder = `"..."`
+	tasks, template, _ := dataset.DescribedTasks(file.Metadata) // Inference reports an invalid task.
+	if len(tasks) == 0 {
+		return placeholder
 	}
 
-	preprocessed := file.preprocessesRows()
-	if preprocessed {
-		usage += "This task preprocesses its rows, so pass the text that `dpt data preview` shows"
-		if file.LoadsInPEFT() {
-			usage += " as `source`"
-		}
-		usage += ".\n"
+	// These fields are not texts. Each key is a task's rules and the name of the field.
+	others := map[[2]string]string{{"record", "entities"}: `["..."]`, {"wsc", "span2_index"}: "0"}
+	fields, _ := tasks[0].Fields(template)
+	var items []string
+	for _, field := range fields {
+		value := cmp.Or(others[[2]string{tasks[0].Config().Rules, field}], placeholder)
+		items = append(items, fmt.Sprintf("%q: %s", field, value))
 	}
-
-	class := "AutoModelForSeq2SeqLM"
-	if file.Head != nil {
-		class = "AutoModelForSequenceClassification"
-	}
-
-	b.WriteString("```python\n")
-	code := template.Must(template.ParseFS(snippets, snippet))
-	values := map[string]any{
-		"Class": class, "HasTokenizer": hasTokenizer, "Preprocessed": preprocessed,
-		"HasTask": file.Metadata[dataset.TasksKey] != "",
-	}
-	if err := code.Execute(b, values); err != nil {
-		panic(err) // The template is embedded, and writing to b cannot fail.
-	}
-	b.WriteString("```\n\n" + usage)
-}
-
-// preprocessesRows reports whether the template of the adapter's first task cannot format a row by
-// itself, as in WSC, which marks two spans. The card's code formats conversations.
-func (file File) preprocessesRows() bool {
-	tasks, _, _ := dataset.DescribedTasks(file.Metadata) // Inference reports an invalid task.
-	return len(tasks) > 0 && tasks[0].Preprocesses() && !tasks[0].Conversational()
+	return "{" + strings.Join(items, ", ") + "}"
 }
 
 // cell escapes text for a Markdown table.

@@ -6,16 +6,14 @@ import (
 	"github.com/stretchr/testify/assert"
 )
 
-// WSC's template has the field text, so the card's code could accept a row with unmarked spans.
-func TestCardRejectsRowsThatNeedPreprocessing(t *testing.T) {
-	const override = `template = template | {"source": "{source}"}`
-	cardFor := func(task string, base Base) string {
-		return string(card(File{Metadata: map[string]string{"task": task}}, base, "base", true, nil))
-	}
-
-	for _, base := range []Base{{}, {DecoderOnly: true}} {
-		assert.Contains(t, cardFor("wsc", base), override)
-		assert.Contains(t, cardFor("wsc", base), "`dpt data preview` shows as `source`")
-		assert.NotContains(t, cardFor("rte", base), override)
+func TestCardShowsTheFieldsOfItsTask(t *testing.T) {
+	for task, want := range map[string]string{
+		"":       `predict(["..."])`,
+		"rte":    `predict([{"premise": "...", "hypothesis": "..."}])`,
+		"record": `predict([{"query": "...", "entities": ["..."], "passage": "..."}])`,
+		"wsc":    `predict([{"text": "...", "span2_text": "...", "span2_index": 0}])`,
+	} {
+		file := File{Length: 1, Metadata: map[string]string{"task": task}}
+		assert.Contains(t, string(card(file, Base{}, "base", true, nil)), want, task)
 	}
 }

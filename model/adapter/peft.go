@@ -21,6 +21,9 @@ const (
 	adapterTorch   = "adapter_model.bin" // used by PEFT before 0.7
 )
 
+// ModuleFile is the name of the Python module that package pretrained adds to an adapter.
+const ModuleFile = "modeling_dpt.py"
+
 // PEFTFiles returns the names of the files that [ExportPEFT] may write.
 func PEFTFiles() []string { return []string{adapterWeights, adapterCard, adapterConfig} }
 
@@ -118,7 +121,8 @@ func ExportPEFT(dir string, file File, baseModel string, model Base, about ...Fa
 		return err
 	}
 
-	readme := card(file, model, baseModel, filesBeside(nil, dir) != nil, about)
+	_, moduleErr := os.Stat(filepath.Join(dir, ModuleFile))
+	readme := card(file, model, baseModel, moduleErr == nil, about)
 	if err := fsutil.WriteFileAtomic(filepath.Join(dir, adapterCard), readme); err != nil {
 		return err
 	}
@@ -138,7 +142,7 @@ func SplitRevision(model string) (name string, revision *string) {
 }
 
 // LoadsInPEFT reports whether PEFT can run the whole adapter. If not, ExportPEFT writes only the
-// weights and the model card, to which package pretrained adds a loader.
+// weights and the model card, and Python needs the module of package pretrained.
 //
 // PEFT has no head on pooled hidden states. Its prefix tuning fills only the KV cache of decoder
 // self-attention, where a prefix would receive T5's position bias.

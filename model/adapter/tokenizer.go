@@ -21,7 +21,7 @@ const (
 	keyOmitted    = "omit_from_prompt"
 	keySentinels  = "keep_sentinels" // See tokenizer.WithSentinels.
 
-	keyTruncationSide = "truncation_side" // The card's code reads it.
+	keyTruncationSide = "truncation_side"
 )
 
 // PEFTDirName is the directory of a run that holds its best adapter for Python, with a tokenizer.

@@ -332,14 +332,35 @@ func (p *Preprocessor) Row(schema *Schema, row dataset.Row) (*Input, error) {
 	}
 
 	e, err := schema.Task.Example(schema.Template, row)
-	if err != nil && schema.Task.Name() != dataset.Custom {
-		err = fmt.Errorf("task %s: %w", schema.Task.Name(), err)
-	}
 	if err != nil {
-		return nil, err
+		return nil, schema.rowError(err)
+	}
+	return p.checkedInput(schema, e)
+}
+
+// Questions is like Row, but returns one input for each question of a row; see [dataset.Task.Examples].
+func (p *Preprocessor) Questions(schema *Schema, row dataset.Row) ([]*Input, error) {
+	examples, err := schema.Task.Examples(schema.Template, row)
+	if err != nil {
+		return nil, schema.rowError(err)
 	}
 
-	return p.checkedInput(schema, e)
+	inputs := make([]*Input, len(examples))
+	for i, e := range examples {
+		inputs[i], err = p.checkedInput(schema, e)
+		if err != nil {
+			return nil, err
+		}
+	}
+	return inputs, nil
+}
+
+// rowError names the task in the error of a row, unless the user has not chosen its name.
+func (schema *Schema) rowError(err error) error {
+	if schema.Task.Name() == dataset.Custom {
+		return err
+	}
+	return fmt.Errorf("task %s: %w", schema.Task.Name(), err)
 }
 
 func (p *Preprocessor) checkedInput(schema *Schema, e dataset.Example) (*Input, error) {

@@ -42,6 +42,7 @@ type config struct {
 type inputs struct {
 	tokenizer.Layout
 	Tasks           []task `json:"tasks"`
+	Template        string `json:"template"`
 	MaxSourceLength int    `json:"max_source_length"`
 	WindowLength    int    `json:"window_length"`
 	ShortWindow     int    `json:"short_window"`
@@ -52,9 +53,14 @@ type task struct {
 	Name         string   `json:"name"`
 	Source       string   `json:"source"`
 	TruncatesEnd bool     `json:"truncates_end"`
-	Preprocessed bool     `json:"preprocessed"` // Preprocessed is set if the template alone cannot format a row.
+	Fields       []string `json:"fields"` // Fields are those that a row needs.
+	Rules        string   `json:"rules"`  // Rules selects the preprocessing of a SuperGLUE task.
 	Labels       []string `json:"labels"`
 	Targets      []string `json:"targets"`
+
+	// Messages is the field of a conversation, to whose last message the AppendedFields are added.
+	Messages       string   `json:"messages"`
+	AppendedFields []string `json:"appended_fields"`
 }
 
 type pooling struct {
@@ -78,7 +84,7 @@ func newConfig(a Adapter, ckpt *checkpoint.Model) (*config, error) {
 
 	file := a.File
 	c := &config{
-		ModelType:       "dpt-adapter", // Transformers has a vision model of the type "dpt".
+		ModelType:       modelType(file),
 		AutoMap:         map[string]string{"AutoConfig": moduleName + ".DptConfig"},
 		MaxTargetLength: length(file, "max_target_length", adapter.DefaultMaxTargetLength),
 		PromptRMSLimit:  adapter.PrefixRMSLimit,
@@ -107,6 +113,17 @@ func newConfig(a Adapter, ckpt *checkpoint.Model) (*config, error) {
 	return c, err
 }
 
+// modelType returns the model_type of an adapter's config. Transformers asks the user to trust the
+// module before it reads a config of an unknown type, even to load a plain tokenizer. Users of PEFT
+// must not need the module, so their adapters have the type "dpt", which Transformers knows as that of
+// a vision model. The other adapters must not load without the module.
+func modelType(file adapter.File) string {
+	if file.LoadsInPEFT() {
+		return "dpt"
+	}
+	return "dpt-adapter"
+}
+
 // length returns a length in the adapter's metadata, or the fallback if it has none.
 func length(file adapter.File, key string, fallback int) int {
 	n, _ := strconv.Atoi(file.Metadata[key])
@@ -123,20 +140,32 @@ func describeInputs(file adapter.File, tok tokenizer.Tokenizer) (inputs, error) 
 	}
 
 	tasks, template, err := dataset.DescribedTasks(file.Metadata)
+	if err != nil {
+		return in, err
+	}
+	in.Template = string(template)
+
 	for _, t := range tasks {
+		fields, err := t.Fields(template)
+		if err != nil {
+			return in, err
+		}
 		in.Tasks = append(in.Tasks, task{
-			Name:         t.Name(),
-			Source:       cmp.Or(t.Config().Templates[template].Source, t.Config().Source),
-			TruncatesEnd: t.TruncatesEnd(template),
-			Preprocessed: t.Preprocesses(),
-			Labels:       t.LabelNames(),
-			Targets:      t.Labels(template),
+			Name:           t.Name(),
+			Source:         cmp.Or(t.Config().Templates[template].Source, t.Config().Source),
+			TruncatesEnd:   t.TruncatesEnd(template),
+			Fields:         fields,
+			Rules:          t.Config().Rules,
+			Labels:         t.LabelNames(),
+			Targets:        t.Labels(template),
+			Messages:       t.Config().Messages,
+			AppendedFields: t.Config().AppendedFields(),
 		})
 	}
 	if in.Tasks == nil {
-		in.Tasks = []task{{Preprocessed: true}}
+		in.Tasks = []task{{}}
 	}
-	return in, err
+	return in, nil
 }
 
 func (c *config) describeHead(head *adapter.Head, p nn.Pooling) error {

@@ -1,5 +1,8 @@
 """Runs an adapter of dpt in Transformers 4.57 or later, for inference.
 
+    model = transformers.AutoConfig.from_pretrained(ADAPTER, trust_remote_code=True).load_model()
+    model.predict(rows)
+
 This file is the same for every adapter. config.json names the base model and describes the task.
 It also holds a probe: results of dpt that the tokenizer and the model must reproduce to load.
 """
@@ -8,6 +11,7 @@ import functools
 import itertools
 import json
 import math
+import numbers
 import re
 import warnings
 
@@ -56,6 +60,155 @@ def read_json(path, name, options):
 
 class DptConfig(transformers.PretrainedConfig):
     model_type = "dpt-adapter"
+    __slots__ = ("adapter_options",)  # Unlike other attributes, a slot is never printed or saved. It may hold a token.
+
+    @classmethod
+    def from_pretrained(cls, path, **options):
+        values, unused = cls.get_config_dict(path, **options)
+        result = cls.from_dict(values | {"model_type": cls.model_type}, **unused)
+        config = result[0] if options.get("return_unused_kwargs") else result
+        config.name_or_path = str(path)
+        config.adapter_options = select(options, MODEL_OPTIONS)
+        return result
+
+    def load_model(self, **options):
+        """Returns the model with the adapter. options are those of from_pretrained, such as dtype.
+
+        If PEFT is installed and can load the adapter, the AutoModel classes may bypass this module.
+        """
+        model_class = DptForSequenceClassification if hasattr(self, "pooling") else DptForSeq2SeqLM
+        return model_class.from_pretrained(self.name_or_path, config=self, **self.adapter_options | options)
+
+
+# Rows. These functions follow package dataset, so that a row gives the same text as in dpt.
+
+
+def find_field(value, name):
+    """Returns a field, or None. A name that no field has is a dotted path, which may pass through lists."""
+    if isinstance(value, list):
+        return [find_field(item, name) for item in value]
+    if not isinstance(value, dict):
+        return None
+    outer, dot, inner = name.partition(".")
+    return value.get(name) if name in value or not dot else find_field(value.get(outer), inner)
+
+
+def field_text(row, name):
+    value = find_field(row, name)
+    items = value if isinstance(value, list) else [value]
+    if not all(isinstance(item, (str, numbers.Real)) for item in items):
+        raise ValueError(f"The field {name!r} is {value!r}; pass a string. The row has {list(row)}.")
+    return ", ".join(map(str, items))
+
+
+def split_questions(row, task):
+    """Returns one row per query of ReCoRD or per answer of MultiRC, which SuperGLUE nests in a passage."""
+    passage = row.get("passage") if isinstance(row, dict) else None
+    if task["rules"] == "record" and isinstance(passage, dict):
+        entities = [passage["text"][span["start"] : span["end"] + 1] for span in passage["entities"]]
+        return [{"query": query["query"], "entities": entities, "passage": passage["text"]} for query in row["qas"]]
+    if task["rules"] == "multirc" and isinstance(passage, dict):
+        return [{"question": question["question"], "answer": answer["text"], "paragraph": passage["text"]}
+                for question in passage["questions"] for answer in question["answers"]]
+    return [row]
+
+
+def only(results):
+    if len(results) != 1:
+        raise ValueError(f"The row has {len(results)} questions; pass it to predict in a list.")
+    return results[0]
+
+
+def record_fields(row, template):
+    entities = row.get("entities")
+    if isinstance(entities, str) and entities.lstrip().startswith("["):  # A CSV file holds the list as JSON.
+        entities = json.loads(entities)
+    if entities is None or isinstance(entities, str):
+        raise ValueError(f"The field 'entities' is {entities!r}; pass a list of strings.")
+
+    *parts, last = field_text(row, "passage").split("\n@highlight\n")
+    sentences = [part + (" " if part.endswith(tuple(".?!\"'")) else ". ") for part in parts]
+    return {"query": field_text(row, "query"), "entities": sorted(set(entities)), "passage": "".join(sentences) + last}
+
+
+def multirc_fields(row, template):
+    plain = lambda text: re.sub("</?b>", "", text.replace("<br>", " "))
+    return {name: plain(field_text(row, name)) for name in ("question", "answer", "paragraph")}
+
+
+def wsc_pronoun(row, text):
+    """Returns the pronoun, with the corrections of wsc.fixed if the text lacks it, and its word's index."""
+    span = row.get("target") or row
+    pronoun, index = field_text(span, "span2_text"), int(field_text(span, "span2_index"))
+    if not pronoun or not 0 <= index <= text.count(" "):
+        raise ValueError(f"span2_text is {pronoun!r} and span2_index is {index}; pass a word of the text.")
+    if pronoun in text:
+        return pronoun, index
+
+    fixed, words = pronoun, text.split()
+    if index < len(words):
+        fixed = (fixed[0].lower() if words[index][0].islower() else fixed[0].upper()) + fixed[1:]
+    return fixed.rstrip(".").replace("\n", " ") or pronoun, index
+
+
+def nearest_word(text, word, index):
+    """Returns the offset of the occurrence of a word that is closest to an index, or the later of two."""
+    offsets = [match.start() for match in re.finditer(rf"(?<!\w)(?={re.escape(word)}(?!\w))", text)]
+    if not offsets:
+        raise ValueError(f"The field 'span2_text' is {word!r}; pass a word of the text.")
+    return min(reversed(offsets), key=lambda offset: abs(text.count(" ", 0, offset) - index))
+
+
+def cloze_query(text, start, stop):
+    """Returns the sentence of the pronoun text[start:stop], in which ReCoRD's placeholder replaces it."""
+    title_or_end = r"""(\b(?:Mr|Mrs|Ms|Dr|[A-Z])\.\s+)|[.!?]["']?\s+"""
+    ends = [match for match in re.finditer(title_or_end, text, re.ASCII) if not match[1]]
+    first = max((end.end() for end in ends if end.end() <= start), default=0)
+    last = min((end.end() for end in ends if end.start() >= stop), default=len(text))
+    possessive = "'s" if text[start:stop].lower() in ("his", "its", "my", "their", "your") else ""
+    return f"{text[first:start]}@placeholder{possessive}{text[stop:last]}".strip()
+
+
+def wsc_fields(row, template):
+    text = field_text(row, "text")
+    pronoun, index = wsc_pronoun(row, text)
+    words_before = re.match(rf"(?:\S+\s){{{index}}}", text)
+    if template not in ("record", "t5") and words_before and text.startswith(pronoun, words_before.end()):
+        start = words_before.end()
+    else:
+        start = nearest_word(text, pronoun, index)
+
+    before, after = text[:start], text[start + len(pronoun) :]
+    if template == "record":
+        return {"text": text, "query": cloze_query(text, start, start + len(pronoun))}
+    if template != "t5":
+        return {"text": f"{before}* {pronoun} *{after}", "query": ""}
+    if after and after[0] != " ":
+        after = (" " + after).rstrip(" ")
+    return {"text": f"{before}*{pronoun}*{after}", "query": ""}
+
+
+PREPROCESSORS = {"record": record_fields, "multirc": multirc_fields, "wsc": wsc_fields}
+
+
+def user_message(row, task):
+    """Returns the text of a conversation, which for these models has one message before its reply."""
+    messages = row.get(task["messages"])
+    if not isinstance(messages, list):
+        messages = [{"role": "user", "content": field_text(row, task["messages"])}]
+    is_user = [message.get("role", message.get("from")) in ("user", "human") for message in messages]
+    text = messages[0].get("content", messages[0].get("value")) if is_user in ([True], [True, False]) else None
+    if not isinstance(text, str) or any(row.get(name) for name in ("system", "history", "tools")):
+        raise ValueError("Only decoder-only models support conversations; pass one text of the user.")
+    return "\n\n".join(filter(None, [text, *(row.get(name) for name in task["appended_fields"] or [])]))
+
+
+def is_source(row, task):
+    """Reports whether a row is the model's input as it is, which bypasses the template."""
+    fields = task["fields"] or []
+    if isinstance(row, str):
+        return len(fields) != 1
+    return isinstance(row, dict) and "source" in row and not any(name in row for name in fields)
 
 
 # Inputs. A span is a range of characters or of tokens.
@@ -66,14 +219,10 @@ def fill_template(template, row):
     text, spans = "", []
     for brace, name, literal in re.findall(r"(\{\{|\}\})|\{([^{}]+)\}|([^{}]+)", template):
         text += brace[:1] + literal
-        if not name:
-            continue
-        value = row if isinstance(row, str) else row.get(name)
-        if not isinstance(value, (str, int)):
-            raise ValueError(f"The field {name!r} is {value!r}; pass a string.")
-        value = value if isinstance(value, str) else json.dumps(value)
-        spans.append(range(len(text), len(text) + len(value)))
-        text += value
+        if name:
+            value = field_text(row, name)
+            spans.append(range(len(text), len(text) + len(value)))
+            text += value
     return text, spans
 
 
@@ -162,7 +311,8 @@ class DptTokenizer:
     @classmethod
     def from_pretrained(cls, path, **options):
         config = read_json(path, "config.json", options)
-        name = read_json(path, "tokenizer_config.json", options)["base_tokenizer_class"]
+        classes = read_json(path, "tokenizer_config.json", options)
+        name = classes.get("base_tokenizer_class") or classes["tokenizer_class"]
         base_class = getattr(transformers, name + "Fast", None) or getattr(transformers, name)
 
         # Transformers 4 would warn that the files name this class instead of the base class.
@@ -261,21 +411,22 @@ class DptTokenizer:
             raise ValueError(f"The adapter has no task {name!r}; pass one of {list(tasks)}.")
         return tasks.get(name, self.inputs["tasks"][0])
 
-    @staticmethod
-    def field_names(task):
-        return list(dict.fromkeys(filter(None, re.findall(r"\{\{|\{([^{}]+)\}", task["source"]))))
-
     def format(self, row, task):
         """Returns the source of a row, and the spans that truncation shortens first."""
-        names = self.field_names(task)
-        if isinstance(row, (list, tuple)):
-            if len(row) != len(names):
-                raise ValueError(f"Got {len(row)} texts for a row, but the task's fields are {names}.")
-            row = dict(zip(names, row))
-        if isinstance(row, str) and (task["preprocessed"] or len(names) != 1):
-            return row, []
-        if task["preprocessed"]:
-            raise ValueError("Only dpt can format the rows of this task; pass the text that dpt data preview shows.")
+        if is_source(row, task):
+            return row if isinstance(row, str) else field_text(row, "source"), []
+        if not task["fields"]:
+            raise ValueError("The adapter records no task; pass a text.")
+        if not isinstance(row, dict):
+            texts = [row] if isinstance(row, str) else row
+            if len(texts) != len(task["fields"]):
+                raise ValueError(f"Got {len(texts)} texts for a row, but the task's fields are {task['fields']}.")
+            row = dict(zip(task["fields"], texts))
+
+        if task["messages"]:
+            return user_message(row, task), []
+        if preprocess := PREPROCESSORS.get(task["rules"]):
+            row = preprocess(only(split_questions(row, task)), self.inputs["template"])
         text, fields = fill_template(task["source"], row)
         return text, [] if task["truncates_end"] else fields
 
@@ -431,6 +582,52 @@ def attach_prompts(base, config, tensors):
         module.forward = functools.partial(ATTENTION[base.config.model_type], module)
 
 
+# An input prompt. These hooks precede the forward methods of T5's encoder and decoder.
+
+
+def insert_prompt(prompt, tokens, mask):
+    """Puts a batch of prompts between any left padding and the tokens, so that padding changes no distance."""
+    length, joined = prompt.shape[1], torch.cat([prompt, tokens], 1)
+    position = torch.arange(joined.shape[1], device=mask.device)
+    padding = mask.long().argmax(1, keepdim=True)
+    order = torch.where(position < padding, position + length, position - padding)
+    order = torch.where(position < padding + length, order, position)
+    return joined[torch.arange(len(joined), device=mask.device)[:, None], order]
+
+
+def extend_mask(mask, length):
+    return insert_prompt(mask.new_ones(len(mask), length), mask, mask)
+
+
+def prompt_encoder(encoder, arguments, options):
+    options = dict(zip(("input_ids", "attention_mask"), arguments)) | options
+    tokens, mask = options.get("inputs_embeds"), options.get("attention_mask")
+    if tokens is None:
+        tokens = encoder.embed_tokens(options["input_ids"])
+    if mask is None:
+        mask = tokens.new_ones(tokens.shape[:2], dtype=torch.long)
+    embeddings = insert_prompt(encoder.prompt.to(tokens).expand(len(tokens), -1, -1), tokens, mask)
+    mask = extend_mask(mask, len(encoder.prompt))
+    return (), options | {"input_ids": None, "inputs_embeds": embeddings, "attention_mask": mask}
+
+
+def prompt_decoder(decoder, arguments, options):
+    """Extends the caller's mask to the encoder's output, which includes the prompt."""
+    if (mask := options.get("encoder_attention_mask")) is not None:
+        length = options["encoder_hidden_states"].shape[1] - mask.shape[1]
+        options = options | {"encoder_attention_mask": extend_mask(mask, length)}
+    return arguments, options
+
+
+def attach_input_prompt(base, prompt):
+    base.encoder.register_buffer("prompt", prompt.to(base.encoder.embed_tokens.weight))
+    base.encoder.register_forward_pre_hook(prompt_encoder, with_kwargs=True)
+    base.decoder.register_forward_pre_hook(prompt_decoder, with_kwargs=True)
+
+
+# LoRA.
+
+
 def merge_lora(base, config, tensors):
     for name, down in tensors.items():
         if match := re.fullmatch(r"base_model\.model\.(.*)\.lora_A\.weight", name):
@@ -442,13 +639,14 @@ def merge_lora(base, config, tensors):
 # Models.
 
 
-def predict_in_batches(predict, rows, batch_size=16, **options):
-    """Returns what dpt predict writes as JSON for a row, or for each of several rows."""
+@torch.no_grad()
+def predict_in_batches(predict, model, rows, batch_size=16, task=None, **options):
+    """Returns what dpt predict writes as JSON for a row, or for a file of rows."""
     if isinstance(rows, (str, dict)):
-        return predict_in_batches(predict, [rows], **options)[0]
-    rows = list(rows)
-    with torch.no_grad():
-        return [x for i in range(0, len(rows), batch_size) for x in predict(rows[i : i + batch_size], **options)]
+        return only(predict_in_batches(predict, model, [rows], batch_size, task, **options))
+    rows = [question for row in rows for question in split_questions(row, model.tokenizer.find_task(task))]
+    batches = (rows[i : i + batch_size] for i in range(0, len(rows), batch_size))
+    return [prediction for batch in batches for prediction in predict(model, batch, task, **options)]
 
 
 def classification(labels, probabilities, thresholds=None):
@@ -492,7 +690,7 @@ class DptPreTrainedModel(transformers.PreTrainedModel):
         # Tools load a tokenizer by the model's name, and that of the base model would omit the template.
         model.name_or_path = model.config.name_or_path = str(path)
         model.tokenizer = tokenizer
-        model.predict = functools.partial(predict_in_batches, functools.partial(cls.predict_batch, model))
+        model.predict = functools.partial(predict_in_batches, cls.predict_batch, model)
         model.save_pretrained = refuse_to_save
         return model
 
@@ -514,7 +712,7 @@ class DptPreTrainedModel(transformers.PreTrainedModel):
         probe = config.probe
         padded = {"input_ids": [probe["source"] + [0]], "attention_mask": [[1] * len(probe["source"]) + [0]]}
         inputs = {name: torch.tensor(values, device=model.device) for name, values in padded.items()}
-        losses = cls.probe_losses(model, inputs, probe["targets"]).cpu()
+        losses = cls.probe_losses(model, inputs, probe).cpu()
         expected = torch.tensor(probe["losses"] or math.nan)
         rounded = torch.finfo(dtype).bits < 32
         error = ((losses - expected).abs() / (1 + expected if rounded else 1)).max()
@@ -543,6 +741,8 @@ class DptForSeq2SeqLM(DptPreTrainedModel):
 
     @staticmethod
     def assemble(base, config, tensors, source):
+        if "prompt_embeddings" in tensors:
+            attach_input_prompt(base, tensors["prompt_embeddings"])
         base.generation_config.max_new_tokens = None  # It would take precedence over a caller's max_length.
         base.generation_config.max_length = config.max_target_length + 1  # This includes the start token.
         base.generation_config.num_beams = 1
@@ -554,22 +754,32 @@ class DptForSeq2SeqLM(DptPreTrainedModel):
         return base
 
     @staticmethod
-    def probe_losses(model, inputs, targets):
+    def probe_losses(model, inputs, probe):
         """Forces generate to write each target, so that the probe also covers the cache."""
+        if (prompt := getattr(model.encoder, "prompt", None)) is not None:
+            model.encoder.prompt = prompt[: probe["prompt_length"]]
+
         losses = []
-        for target in targets:
+        for target in probe["targets"]:
             output = model.generate(
                 **inputs, prefix_allowed_tokens_fn=lambda _, ids: [target[len(ids) - 1]], max_length=len(target) + 1,
                 output_logits=True, return_dict_in_generate=True)
             losses.append(functional.cross_entropy(torch.cat(output.logits), output.sequences[0, 1:], reduction="sum"))
+
+        if prompt is not None:
+            model.encoder.prompt = prompt
         return torch.stack(losses)
 
     @staticmethod
     def predict_batch(model, rows, task=None, **generation):
         tokenizer = model.tokenizer
-        inputs = tokenizer(rows, task=task, return_tensors="pt").to(model.device)
-        task = tokenizer.find_task(task)
-        if not task["labels"]:
+        name, task = task, tokenizer.find_task(task)
+        generates = {not task["labels"] or is_source(row, task) for row in rows}
+        if len(generates) > 1:
+            return [DptForSeq2SeqLM.predict_batch(model, [row], name, **generation)[0] for row in rows]
+
+        inputs = tokenizer(rows, task=name, return_tensors="pt").to(model.device)
+        if all(generates):
             if "max_new_tokens" not in generation:  # Transformers 4 lengthens a default of exactly 20.
                 generation.setdefault("max_length", model.generation_config.max_length)
             return [tokenizer.target_text(ids) for ids in model.generate(**inputs, **generation).tolist()]
@@ -703,7 +913,7 @@ class DptForSequenceClassification(DptPreTrainedModel):
         logits = self(**inputs).logits.float()
         return functional.logsigmoid(logits) if self.config.thresholds else logits.log_softmax(1)
 
-    def probe_losses(self, inputs, targets):
+    def probe_losses(self, inputs, probe):
         return -self.log_probabilities(inputs)[0]
 
     def predict_batch(self, rows, task=None):

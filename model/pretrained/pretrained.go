@@ -1,9 +1,9 @@
 // Package pretrained writes an adapter as a directory that Python loads with from_pretrained,
 // without a copy of the base model.
 //
-// It uses PEFT's format wherever that is exact. Any other adapter gets modeling_dpt.py, which is
-// the same for all adapters, and a config.json that describes the adapter to it. "make python-test"
-// compares both with package pipeline.
+// An adapter of a T5 or an encoder gets modeling_dpt.py, which is the same for all adapters, and a
+// config.json that describes the adapter to it. Any adapter also has PEFT's format if that is exact.
+// "make python-test" compares both with package pipeline.
 package pretrained
 
 import (
@@ -22,7 +22,7 @@ import (
 
 const (
 	// ModuleFile is the name of the Python module.
-	ModuleFile = moduleName + ".py"
+	ModuleFile = adapter.ModuleFile
 	// ConfigFile is the name of the module's config.
 	ConfigFile = "config.json"
 
@@ -38,16 +38,17 @@ type Adapter struct {
 	Base adapter.Base
 	// BaseModel is a directory or a hub name, which may end with @COMMIT. It is empty if unknown.
 	BaseModel string
-	// OpenModel opens the base model. It is called only if [NeedsModel] reports true.
+	// OpenModel opens the base model. It may be nil unless [NeedsModel] reports true, and the directory
+	// then has only PEFT's format, because the module's probe needs the model.
 	OpenModel func() (*checkpoint.Model, error)
-	// Tokenizer is the adapter's tokenizer. It is used only if [NeedsModel] reports true.
+	// Tokenizer is the adapter's tokenizer. It may be nil if OpenModel is.
 	Tokenizer tokenizer.Tokenizer
-	// TokenizerFiles is the result of [export.TokenizerFiles]. It may be nil for PEFT's format.
+	// TokenizerFiles is the result of [export.TokenizerFiles]. It may be nil if OpenModel is.
 	TokenizerFiles map[string][]byte
 	Facts          []adapter.Fact // Facts are listed in the model card.
 }
 
-// NeedsModel reports whether [Write] reads the base model's weights.
+// NeedsModel reports whether Python cannot load an adapter unless [Write] reads the base model.
 func NeedsModel(file adapter.File) bool { return file.NeedsKV() || !file.LoadsInPEFT() }
 
 // WrittenFiles returns the names of the files that [Write] may write, given Adapter.TokenizerFiles.
@@ -63,7 +64,8 @@ func WrittenFiles(tokenizerFiles map[string][]byte) []string {
 // If it needs the base model, it reads one weight matrix at a time.
 func Write(dir string, a Adapter) error {
 	files, err := tokenizerFiles(a)
-	if err == nil && NeedsModel(a.File) {
+	addsModule := a.OpenModel != nil && !a.Base.DecoderOnly
+	if err == nil && (addsModule || NeedsModel(a.File)) {
 		err = a.readModel(files)
 	}
 	if err == nil {
@@ -95,7 +97,7 @@ func (a *Adapter) readModel(files map[string][]byte) error {
 	defer ckpt.Close()
 
 	a.File, err = model.ForPEFT(ckpt, a.File)
-	if err != nil || a.File.LoadsInPEFT() {
+	if err != nil || a.Base.DecoderOnly {
 		return err
 	}
 

@@ -84,7 +84,7 @@ func TestStreamedModelHoldsNoLinearLayers(t *testing.T) {
 	assert.Less(t, int(after.TotalAlloc-before.TotalAlloc), modelBytes/5)
 }
 
-func TestDirectoryHasOneLoader(t *testing.T) {
+func TestDirectoryHasOnlyTheLoadersOfItsAdapter(t *testing.T) {
 	layers := perLayer(t, testdata+"v10")
 	input := layers
 	input.File = adapter.File{Length: 1, Dim: layers.Base.Dim, Embeddings: make([]float32, layers.Base.Dim)}
@@ -101,6 +101,13 @@ func TestDirectoryHasOneLoader(t *testing.T) {
 	assert.NoFileExists(t, filepath.Join(dir, "adapter_config.json"))
 	assert.Equal(t, module, testutil.ReadFile(t, dir, ModuleFile))
 
+	replace(input)
+	assert.FileExists(t, filepath.Join(dir, "adapter_config.json"))
+	assert.FileExists(t, filepath.Join(dir, ModuleFile))
+	tokenizerConfig := string(testutil.ReadFile(t, dir, tokenizer.ConfigFile))
+	assert.NotContains(t, tokenizerConfig, "auto_map", "PEFT loads the tokenizer without trusting code")
+
+	input.OpenModel = nil
 	replace(input)
 	assert.NoFileExists(t, filepath.Join(dir, ConfigFile))
 	assert.NoFileExists(t, filepath.Join(dir, ModuleFile))

@@ -17,7 +17,7 @@ import (
 const probeText = "The Café opens at 9:30, doesn't it? 你好"
 
 // The probe is short, because a coordinator computes it for each new best adapter.
-const probeSourceLength, probeTargetLength = 6, 2
+const probeSourceLength, probeTargetLength, probePromptLength = 6, 2, 2
 
 // probe holds results that the module must reproduce when it loads.
 type probe struct {
@@ -26,6 +26,9 @@ type probe struct {
 
 	Source  []int32   `json:"source"`
 	Targets [][]int32 `json:"targets"` // Targets is nil for a head.
+	// PromptLength is how many vectors of an input prompt the probe uses, unless there is a head. The
+	// paper's 100 would multiply its cost.
+	PromptLength int `json:"prompt_length,omitempty"`
 	// Losses holds the summed cross-entropy of each target or class, in nats. It is nil if one of
 	// them is not finite, and the module then refuses to load.
 	Losses []float64 `json:"losses"`
@@ -40,6 +43,10 @@ func runProbe(file adapter.File, tok tokenizer.Tokenizer, arch nn.Architecture, 
 	if file.Head == nil {
 		end := []int32{tok.EOSID()}
 		p.Targets = [][]int32{end, slices.Concat(p.Tokens[:min(probeTargetLength, len(p.Tokens))], end)}
+
+		p.PromptLength = min(file.Length, probePromptLength)
+		file.Length = p.PromptLength
+		file.Embeddings = file.Embeddings[:file.Length*file.Dim]
 	}
 
 	eng := portable.NewStreaming()

@@ -13,8 +13,8 @@ import (
 const genericClass, genericClassV5 = "PreTrainedTokenizerFast", "TokenizersBackend"
 
 // tokenizerFiles returns the tokenizer's files with a class, because Transformers cannot infer one
-// without the base model's config. For the module, that class wraps the base model's. It then
-// cannot be loaded without the module, which would omit the task's template.
+// without the base model's config. Unless PEFT needs a plain tokenizer, that class wraps the base
+// model's. It then cannot be loaded without the module, which would omit the task's template.
 func tokenizerFiles(a Adapter) (map[string][]byte, error) {
 	if len(a.TokenizerFiles) == 0 {
 		return map[string][]byte{}, nil

@@ -190,7 +190,7 @@ func (o Object) Strings(field string) (texts []string) {
 	if o.Loose && o.Has(field) && json.Unmarshal([]byte(o.Plain(field)), &texts) == nil {
 		return texts
 	}
-	raw, ok := o.get(field, "an array of strings", func(c byte) bool { return c == '[' })
+	raw, ok := o.get(field, `an array of strings, such as ["a", "b"]`, func(c byte) bool { return c == '[' })
 	if !ok {
 		return nil
 	}

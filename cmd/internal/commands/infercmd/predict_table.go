@@ -118,11 +118,11 @@ func (p *predictor) predictFile(ctx context.Context, path string) error {
 
 	var predictErr error // Unlike an error of the data, it may be transient.
 	err = file.Each(func(row dataset.Row) error {
-		input, err := pre.Row(schema, row)
+		questions, err := pre.Questions(schema, row)
 		if err != nil {
 			return err
 		}
-		inputs = append(inputs, input)
+		inputs = append(inputs, questions...)
 		if len(inputs) < pipeline.BatchSize {
 			return nil
 		}

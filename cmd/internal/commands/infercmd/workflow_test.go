@@ -170,7 +170,8 @@ func TestOwnDataWorkflow(t *testing.T) {
 				return
 			}
 			for _, want := range []string{
-				"story: {story} ask: {ask}", "gloomy", "accuracy", `.from_pretrained("ADAPTER"`,
+				"story: {story} ask: {ask}", "gloomy", "accuracy", "| baseline: majority class |",
+				`.from_pretrained("ADAPTER"`,
 			} {
 				assert.Contains(t, string(files["README.md"]), want, "the model card lacks")
 			}

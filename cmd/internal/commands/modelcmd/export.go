@@ -17,6 +17,8 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags/models"
+	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/internal/fault"
@@ -61,8 +63,8 @@ func Export() *cli.Command {
 		"weights. With merged, a linear head without a prompt becomes a sentence-transformers model, which " +
 		"truncates long inputs. gguf needs a decoder-only model, and also writes NAME.Modelfile for Ollama. " +
 		"Prompts cannot be merged. adapter writes a directory like that of a run, which includes a module for " +
-		"Transformers if PEFT cannot run the adapter. peft is the same, but fails in that case. To " +
-		"share the result, upload it with: hf upload OWNER/NAME PATH"
+		"Transformers unless the model is decoder-only. peft is the same, but fails if PEFT cannot run the adapter. " +
+		"To share the result, upload it with: hf upload OWNER/NAME PATH"
 	cmd.Examples = []cli.Example{
 		{Command: "dpt export runs/support --out support-model"},
 		{Command: "dpt export runs/chat --format gguf --out chat.gguf"},
@@ -131,11 +133,42 @@ func (f *exportFlags) run(ctx context.Context, cmd *cli.Command, stderr io.Write
 		return f.exportModel(saved, logger)
 	}
 
-	return f.exportAdapter(saved, logger)
+	if f.model == "" && !pretrained.NeedsModel(saved) {
+		f.model = findOptionalModel(ctx, saved, logger, stderr)
+	}
+	return f.exportAdapter(saved, runFacts(path, saved, logger), logger)
+}
+
+// findOptionalModel returns the directory of an adapter's base model, or "" if it is unavailable. Only
+// the module needs it, so a run that was copied from another machine can still be exported for PEFT.
+func findOptionalModel(ctx context.Context, saved adapter.File, logger *slog.Logger, progress io.Writer) string {
+	dir, err := models.Find(ctx, hub.NameOf(saved.BaseModel()), logger, progress)
+	if err == nil && dir != "" {
+		err = cli.ExistingDir(dir)
+	}
+	if err != nil {
+		logger.Warn("the base model is unavailable, so only PEFT can load the export; pass --model to add the "+
+			"module for Transformers", "reason", err)
+		return ""
+	}
+	return dir
+}
+
+// runFacts returns the scores and baselines of the adapter at path, if it is the result of a run.
+func runFacts(path string, saved adapter.File, logger *slog.Logger) []adapter.Fact {
+	if filepath.Base(path) != adapter.FileName {
+		return nil
+	}
+	step, _ := strconv.ParseInt(saved.Metadata["step"], 10, 64)
+	facts, err := outputs.ReadFacts(filepath.Dir(path), ids.Step(step))
+	if err != nil {
+		logger.Warn("cannot read the run's scores, so the model card omits them", "reason", err)
+	}
+	return facts
 }
 
 // exportAdapter writes the adapter without its base model.
-func (f *exportFlags) exportAdapter(saved adapter.File, logger *slog.Logger) (err error) {
+func (f *exportFlags) exportAdapter(saved adapter.File, facts []adapter.Fact, logger *slog.Logger) (err error) {
 	name := hub.NameOf(cmp.Or(f.model, saved.BaseModel()))
 	if f.model != "" && name == f.model { // A relative path could be mistaken for a name on the hub.
 		name, err = filepath.Abs(name)
@@ -144,13 +177,12 @@ func (f *exportFlags) exportAdapter(saved adapter.File, logger *slog.Logger) (er
 		}
 	}
 
-	out := pretrained.Adapter{File: saved, BaseModel: cmp.Or(f.baseModel, name)}
+	out := pretrained.Adapter{File: saved, BaseModel: cmp.Or(f.baseModel, name), Facts: facts}
 	recordsModel := saved.Metadata["base_model"] != "" || saved.Metadata["model_digest"] != ""
 	if recordsModel && out.BaseModel != "" { // All files name the same model.
 		out.File.Metadata = maps.Clone(saved.Metadata)
 		out.File.Metadata["base_model"] = out.BaseModel
 	}
-	out.OpenModel = tiny.Opener(f.model)
 	out.Base, err = describeBase(f.model, saved, logger)
 	if err != nil {
 		return err
@@ -166,6 +198,7 @@ func (f *exportFlags) exportAdapter(saved adapter.File, logger *slog.Logger) (er
 	if f.model == "" && !pretrained.NeedsModel(saved) {
 		out.TokenizerFiles, err = saved.TokenizerFiles()
 	} else {
+		out.OpenModel = tiny.Opener(f.model)
 		out.Tokenizer, out.TokenizerFiles, err = f.adapterTokenizer(saved)
 	}
 	if err != nil {

@@ -101,3 +101,34 @@ func TestExportRecordsNoLocalPath(t *testing.T) {
 		assert.NotContains(t, string(testutil.ReadFile(t, out, name)), modelDir, name)
 	}
 }
+
+func TestExportedCardHasTheModuleAndTheBaselines(t *testing.T) {
+	run := t.TempDir()
+	cmdtest.MustRun(t, nil, "train", "--model", cmdtest.ModelDir, "--task", "cb", "--prompt-layers", "input",
+		"--prompt-length", "2", "--bottleneck", "1", "--max-source-length", "8", "--max-target-length", "16",
+		"--steps", "1", "--batch-size", "1", "--out", run)
+	out := filepath.Join(t.TempDir(), "out")
+	cmdtest.MustRun(t, nil, "export", run, "--base-model", "some/model", "--out", out)
+
+	for _, dir := range []string{filepath.Join(run, "adapter"), out} {
+		assert.Subset(t, listDir(t, dir), []string{"modeling_dpt.py", "adapter_config.json"}, dir)
+		card := string(testutil.ReadFile(t, dir, "README.md"))
+		for _, want := range []string{"| evaluation |", "| baseline: majority class |", "| baseline: untuned model"} {
+			assert.Contains(t, card, want, dir)
+		}
+	}
+}
+
+func TestExportForPEFTNeedsNoModel(t *testing.T) {
+	dir := t.TempDir()
+	file := cmdtest.NewPrompt(t)
+	file.Metadata = map[string]string{"base_model": filepath.Join(dir, "moved")}
+	saved := cmdtest.WritePrompt(t, dir, "p.safetensors", file)
+	out := filepath.Join(dir, "out")
+
+	code, _, log := cmdtest.Run(t, nil, "export", saved, "--base-model", "some/model", "--out", out)
+	require.Zero(t, code, log)
+	assert.Contains(t, log, "only PEFT can load the export")
+	checkAdapter(t, out, file, "some/model")
+	assert.NotContains(t, listDir(t, out), "modeling_dpt.py")
+}

@@ -71,11 +71,14 @@ func TestQueuedJobSurvivesARefusedExtension(t *testing.T) {
 		return cmdtest.MustRun(t, nil, slices.Concat(strings.Fields(command), []string{"--coord", queue.addr}, more)...)
 	}
 
-	initial := cmdtest.WritePrompt(t, t.TempDir(), "initial.safetensors", cmdtest.NewPrompt(t))
-	onQueue("submit --wait --name job --steps 1", append(tinyJob(t), "--prompt-length", "5", "--init", initial)...)
+	perLayer := append(tinyJob(t), "--prompt-layers", "all") // It has no adapter_config.json.
+	first := t.TempDir()
+	mustFinish(t, []string{"dpt", "train", "--steps", "1", "--out", first}, perLayer)
+	initial := filepath.Join(first, "adapter.safetensors")
+	onQueue("submit --wait --name job --steps 1", append(perLayer, "--init", initial)...)
 	testutil.RemoveFile(t, initial)
 
-	plantFile(t, out, "job/adapter/config.json")
+	plantFile(t, out, "job/adapter/adapter_config.json")
 	onQueue("resume job --steps 2")
 	code, _, log := cmdtest.Run(t, nil, "wait", "--coord", queue.addr, "job")
 	assert.Equal(t, cli.ExitPermanent, code)
@@ -84,7 +87,7 @@ func TestQueuedJobSurvivesARefusedExtension(t *testing.T) {
 	onQueue("fetch job", "--out", fetched)
 	assert.FileExists(t, filepath.Join(fetched, "adapter.safetensors"))
 
-	testutil.RemoveFile(t, filepath.Join(out, "job/adapter/config.json"))
+	testutil.RemoveFile(t, filepath.Join(out, "job/adapter/adapter_config.json"))
 	onQueue("resume job --steps 3")
 	onQueue("wait job")
 	cmdtest.Await(t, `"step":3`, "status", "--json", "--coord", queue.addr)
@@ -95,9 +98,10 @@ func TestSubmissionCanBeRepeatedAfterARefusedExtension(t *testing.T) {
 	queue := []string{"--coord", startCoordinator(t, out, "--queue").addr}
 	startProgram(t, []string{"dpt-worker"}, queue)
 	submit := slices.Concat(strings.Fields("dpt submit --wait --name job --steps 1"), tinyJob(t), queue)
+	submit = append(submit, "--prompt-layers", "all") // It has no adapter_config.json.
 	mustFinish(t, submit)
 
-	plantFile(t, out, "job/adapter/config.json")
+	plantFile(t, out, "job/adapter/adapter_config.json")
 	mustFinish(t, strings.Fields("dpt resume job --steps 2"), queue)
 	require.Equal(t, cli.ExitPermanent, startProgram(t, strings.Fields("dpt wait job"), queue).wait())
 

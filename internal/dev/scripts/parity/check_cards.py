@@ -2,7 +2,8 @@
 """Trains every family with every method, and compares each model card's code with dpt predict.
 
 "make python-test" runs it. This script trains, predicts and uploads the adapters to a local
-hub with hf upload. It then runs run_cards.py once for each version of Transformers.
+hub. It then runs run_cards.py once for each version of Transformers. The cases of SuperGLUE read
+its files in $DPT_TEST_DATA.
 """
 
 import argparse
@@ -18,6 +19,7 @@ import subprocess
 import sys
 import tempfile
 
+import huggingface_hub
 import numpy
 import safetensors.numpy
 
@@ -44,6 +46,19 @@ TASKS = {
     "pair": LABELS + 'source = "{text} or {other}"\nanswer = "label"',
     "multi": LABELS + 'source = "{text}"\nanswer = "tags"\nmulti_label = true',
 }
+SUPERGLUE = {name.lower(): name for name in ("BoolQ", "CB", "COPA", "MultiRC", "ReCoRD", "RTE", "WiC", "WSC")}
+
+# Each layout is a task config and the rows to predict, of which the first is also trained on.
+LAYOUTS = {
+    "values": (LABELS + 'source = "{a} {b.c}"\nanswer = "label"', [
+        {"a": "x", "b": {"c": "y"}, "label": "ok"}, {"a": True, "b": [{"c": 1}, {"c": 2.50}]},
+        {"a": ["x", "y"], "b.c": 1e-7}, {"source": "as it is"}, "as it is"]),
+    "alpaca": ('messages = "instruction"\ncompletion = "output"', [
+        {"instruction": "Say it.", "input": "lamp", "output": "lamp"}, {"instruction": "Say it.", "input": ""}]),
+    "chat": ('messages = "messages"', [
+        {"messages": [{"role": "user", "content": "Say it."}, {"role": "assistant", "content": "lamp"}]},
+        {"messages": [{"from": "human", "value": "Say it again."}]}]),
+}
 
 
 @dataclasses.dataclass
@@ -53,10 +68,11 @@ class Case:
     task: str
     flags: str = ""
     long: bool = True  # Some rows need truncation or windows.
+    template: str = ""  # This applies only to SuperGLUE.
 
     @property
     def name(self):
-        return f"{pathlib.Path(self.model).name}-{self.method}-{self.task}"
+        return "-".join(filter(None, (pathlib.Path(self.model).name, self.method, self.task, self.template)))
 
 
 def variant(work, name, source, edits):
@@ -129,13 +145,28 @@ def tiny_cases(work):
     edits = {"tokenizer_config.json": {"clean_up_tokenization_spaces": True}}
     yield Case(variant(work, "cleaning", HERE.parents[3] / "model/tiny/data", edits), "layers", "text", short)
 
+    for task in LAYOUTS:
+        yield Case(TESTDATA / "v10", "input", task)
+    yield from superglue_cases(TESTDATA / "v10", short)
+
     for name in "llama", "llama3", "qwen2", "qwen3":
         for method in "input", "layers", "lora":
             yield Case(decoder(work, name), method, "text", "--max-source-length 400", long=False)
             yield Case(decoder(work, name), method, "rank", "--max-source-length 400", long=False)
 
 
+def superglue_cases(model, flags):
+    if not os.environ.get("DPT_TEST_DATA"):
+        print("Skipping SuperGLUE, because DPT_TEST_DATA is not set.")
+        return
+    for task in SUPERGLUE:
+        yield Case(model, "input", task, flags)
+    for task, template in ("wsc", "t5"), ("wsc", "dpt"), ("record", "paper"):
+        yield Case(model, "input", task, flags, template=template)
+
+
 def published_cases():
+    yield from superglue_cases("google-t5/t5-small", "--max-source-length 96")
     for method, task in ("layers", "text"), ("input", "text"), ("lora", "text"), ("layers", "rank"):
         yield Case("google/flan-t5-small", method, task, "--max-source-length 64")
     for name in "google-t5/t5-small", "google/flan-t5-base":
@@ -197,8 +228,49 @@ def train(args, case, texts, directory):
     (directory / "expected.json").write_text(json.dumps(expected))
 
 
+def train_on_layout(args, case, directory):
+    """Is like train for rows of SuperGLUE or of LAYOUTS, and also records their formatted sources."""
+    directory.mkdir(parents=True, exist_ok=True)
+    if case.task in SUPERGLUE:
+        data = pathlib.Path(os.environ["DPT_TEST_DATA"], "superglue", SUPERGLUE[case.task])
+        read = lambda split: list(map(json.loads, (data / f"{split}.jsonl").read_bytes().splitlines()))
+        source_rows = read("val") + read("train") if case.task == "wsc" else read("val")[:20]  # WSC has odd spans.
+        (directory / data.name).mkdir(exist_ok=True)
+        for split in "train", "val":
+            (directory / data.name / f"{split}.jsonl").write_text(json_lines(read(split)[:8]))
+        task = ["--task", case.task, "--data", directory, *["--template", case.template] * bool(case.template)]
+    else:
+        config, source_rows = LAYOUTS[case.task]
+        (directory / "task.toml").write_text('name = "t"\n' + config)
+        (directory / "train.jsonl").write_text(json_lines(source_rows[:1] * 2))
+        task = ["--task", directory / "task.toml"]
+
+    run = directory / "run"
+    dpt(args, "train", "--model", case.model, *task, "--out", run, "--overwrite", "--head", "lm",
+        *f"--eval-every -1 --steps 2 --batch-size 2 --max-target-length 8 {METHODS[case.method]} {case.flags}".split())
+
+    def predict(rows, *flags):
+        if case.task in SUPERGLUE:  # Only a file may have several questions in a row.
+            (directory / "rows.jsonl").write_text(json_lines(rows))
+            flags, rows = (directory / "rows.jsonl", *flags), ()
+        lines = dpt(args, "predict", run, *flags, "--show-source", rows=rows).split("\n")[:-1]
+        return list(map(json.loads, lines))
+
+    rows = source_rows[: 20 if args.published or case.task in LAYOUTS else 2]
+    shown = predict(source_rows, "--max-source-length", "8", "--max-target-length", "1")
+    sources = [line["source"].removeprefix("user: " if case.task in ("alpaca", "chat") else "") for line in shown]
+    expected = {"rows": rows, "predictions": [line["answer"] for line in predict(rows)],
+                "source_rows": source_rows, "sources": sources}
+    (directory / "expected.json").write_text(json.dumps(expected))
+
+
 def upload(repository, directory, hub):
-    """Runs the client of huggingface_hub, as the documentation tells users to."""
+    """Runs hf upload once, as the documentation tells users to, and then the faster function behind it."""
+    if local_hub.Handler.repositories:
+        api = huggingface_hub.HfApi(hub["HF_ENDPOINT"], hub["HF_TOKEN"])
+        api.upload_folder(repo_id=repository, folder_path=directory)
+        return
+
     hf = pathlib.Path(sys.executable).with_name("hf")
     result = subprocess.run([hf, "upload", repository, directory], text=True, capture_output=True, env=os.environ | hub)
     if result.returncode:
@@ -228,9 +300,13 @@ def main(args, work):
         directories = []
         for case in filter(lambda case: re.search(args.only, case.name), cases):
             directory = work / case.name
-            if not (directory / "expected.json").exists():
-                train(args, case, texts, directory)
-            share(args, case, directory, hub)
+            is_trained = (directory / "expected.json").exists()
+            if case.task in TASKS:
+                if not is_trained:
+                    train(args, case, texts, directory)
+                share(args, case, directory, hub)
+            elif not is_trained:
+                train_on_layout(args, case, directory)
             directories.append(directory)
 
         command = [sys.executable, HERE / "run_cards.py", *directories]

@@ -114,7 +114,7 @@ def check(model, work):
     adapter, card = work / "runs/lora/adapter", {}
     code = re.search(r"```python\n(.*?)```", (adapter / "README.md").read_text(), re.S)[1]
     exec(code.replace("ADAPTER", str(adapter)), card)
-    assert all(card["chat"](m, add_generation_prompt=True) == encode(tokenizer, m) for m in requests)
+    assert all(encode(card["tokenizer"], m) == encode(tokenizer, m) for m in requests)
 
     dpt("export", work / "runs/lora", "--format", "merged", "--out", work / "merged")
     dpt("export", work / "runs/lora", "--format", "gguf", "--out", work / "model.gguf")

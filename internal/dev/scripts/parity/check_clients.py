@@ -1,13 +1,16 @@
-"""Checks dpt serve with the openai and huggingface_hub clients.
+"""Checks dpt serve with the clients of OpenAI, Hugging Face, LangChain and LiteLLM.
 
-    python check_clients.py ../../../../bin/dpt [MODEL]
+    python check_clients.py DPT [MODEL]
 
-It trains five small adapters, and also needs peft and openapi-spec-validator.
+"make python-test" runs it. It trains five small adapters.
 """
 
+import contextlib
 import inspect
 import json
+import os
 import pathlib
+import re
 import subprocess
 import sys
 import tempfile
@@ -15,13 +18,17 @@ import urllib.request
 
 import huggingface_hub
 import jsonschema
+import langchain_huggingface
+import langchain_openai
 import openai
 import openapi_spec_validator
 import transformers
 import yaml
 
-from bench import inference
+os.environ["LITELLM_LOCAL_MODEL_COST_MAP"] = "True"  # LiteLLM would download its table of prices.
+import litellm  # noqa: E402
 
+ROOT = pathlib.Path(__file__).resolve().parents[4]
 DPT, MODEL = sys.argv[1], (sys.argv[2:] or ["google/flan-t5-small"])[0]
 ROWS = [("I love this little house by the sea.", "good"), ("The food was cold and awful.", "bad"),
         ("It was a wonderful day. " * 9, "good"), ("I hate waiting in the rain.", "bad")]
@@ -36,13 +43,24 @@ def dpt(*args, stdin=None):
     return subprocess.run([DPT, *args], input=stdin, text=True, stdout=subprocess.PIPE, check=True).stdout
 
 
+@contextlib.contextmanager
+def serve(*args):
+    """Yields the URL of a server."""
+    with subprocess.Popen([DPT, "serve", *args, "--listen", "127.0.0.1:0"], stderr=subprocess.PIPE, text=True) as p:
+        try:
+            yield next(match[0] for line in p.stderr if (match := re.search(r"http://127\S+", line)))
+        finally:
+            p.kill()
+
+
 def train(work, name):
     """Trains an adapter, and returns its prediction for the first row."""
     (config, flags), run = RUNS[name], work / "runs" / name
     (work / "task.toml").write_text(f'name = "t"\nanswer = "label"\n{config}')
     (work / "train.json").write_text(json.dumps([dict(text=x, label=y) for x, y in ROWS]))
     dpt("train", "--model", MODEL, "--task", work / "task.toml", "--out", run, "--quiet",
-        *f"--steps 1 --batch-size 2 --max-source-length 24 --max-target-length 16 {flags}".split())
+        *"--steps 1 --batch-size 2 --eval-every -1 --max-source-length 24 --max-target-length 16".split(),
+        *flags.split())
     lines = dpt("predict", run, stdin="".join(json.dumps(x) + "\n" for x, _ in ROWS)).splitlines()
     ours = [json.loads(line) for line in lines]
     if name == "text":
@@ -87,9 +105,35 @@ def check_hub(url, text, want):
         assert client.text_generation(text, max_new_tokens=8) == want[name]["label"]
 
 
+def check_defaults(url, text, want):
+    """Calls each client with its default options."""
+    address, messages = {"base_url": url + "v1", "api_key": "unused"}, [{"role": "user", "content": text}]
+    for name, reply in ("text", want["text"]), ("labels", want["labels"]["label"]), ("head", want["head"]["label"]):
+        chat = langchain_openai.ChatOpenAI(model=name, **address)
+        assert chat.invoke(text).content == "".join(chunk.content for chunk in chat.stream(text)) == reply
+        assert langchain_openai.OpenAI(model=name, temperature=0, **address).invoke(text) == reply
+
+        endpoint = langchain_huggingface.HuggingFaceEndpoint(endpoint_url=url + "models/" + name)
+        assert endpoint.invoke(text) == "".join(endpoint.stream(text)) == reply
+        client = huggingface_hub.InferenceClient(url + "models/" + name)
+        assert client.chat_completion(messages).choices[0].message.content == reply
+        assert litellm.completion("openai/" + name, messages, **address).choices[0].message.content == reply
+
+    # These sample.
+    assert langchain_openai.OpenAI(model="text", seed=1, **address).invoke(text)
+    sampling = {"do_sample": True, "typical_p": None, "seed": 1}
+    assert langchain_huggingface.HuggingFaceEndpoint(endpoint_url=url + "models/text", **sampling).invoke(text)
+
+
+def check_guide(url, *_):
+    """Runs the guide's code on a classifier."""
+    code = re.search(r"```python\n(.*?)```", (ROOT / "docs/how-to/serving.md").read_text(), re.S)[1]
+    exec(code.replace("http://localhost:8080/", url).replace("intents", "head"), dict(globals()))
+
+
 def check_options(*_):
     """The Go test of the request options must list every parameter of the installed clients."""
-    path = pathlib.Path(__file__).resolve().parents[4] / "cmd/internal/web/httpapi/testdata/client_options.json"
+    path = ROOT / "cmd/internal/web/httpapi/testdata/client_options.json"
     listed, hub = json.loads(path.read_text()), huggingface_hub.InferenceClient
     local = {"self", "model", "text", "prompt", "messages", "extra_headers", "extra_query", "extra_body", "timeout"}
     methods = [("completions", openai.resources.Completions.create), ("chat", openai.resources.chat.Completions.create),
@@ -107,12 +151,13 @@ def check_openapi(url, text, _):
                                ("v1/score", "Response", dict(adapter="text", inputs=[text], targets=["a"])),
                                ("v1/completions", "Completion", dict(model="labels", prompt=text)),
                                ("models/labels", "Inference", dict(inputs=text))]:
-        jsonschema.validate(inference.post(url + path, body), spec | {"$ref": "#/components/schemas/" + schema})
+        with urllib.request.urlopen(url + path, json.dumps(body).encode()) as response:
+            jsonschema.validate(json.load(response), spec | {"$ref": "#/components/schemas/" + schema})
 
 
 with tempfile.TemporaryDirectory() as directory:
     predictions = {name: train(pathlib.Path(directory), name) for name in RUNS}
-    with inference.serve(DPT, "--adapter-dir", directory + "/runs") as (address, _):
-        for check in check_options, check_openai, check_hub, check_openapi:
+    with serve("--adapter-dir", directory + "/runs") as address:
+        for check in check_options, check_openai, check_hub, check_defaults, check_guide, check_openapi:
             check(address, ROWS[0][0], predictions)
             print(check.__name__ + ": ok")

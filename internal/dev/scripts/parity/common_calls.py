@@ -26,10 +26,15 @@ def check(adapter, model, tokenizer):
     auto_class = transformers.AutoModelForSequenceClassification if classifies else stock_class
     load = lambda **options: auto_class.from_pretrained(adapter, trust_remote_code=True, **options)
 
-    check_tokenizer(adapter, config, tokenizer)
-    for name in model.name_or_path, model.config.name_or_path:  # Tools load the tokenizer by either.
-        named = transformers.AutoTokenizer.from_pretrained(name, trust_remote_code=True)
-        expect.assertEqual(tokenizer(TEXTS).input_ids, named(TEXTS).input_ids)
+    if (adapter / "adapter_config.json").exists():  # The Auto classes may leave this adapter to PEFT.
+        load = transformers.AutoConfig.from_pretrained(adapter, trust_remote_code=True).load_model
+    else:
+        check_tokenizer(adapter, config, tokenizer)
+        for name in model.name_or_path, model.config.name_or_path:  # Tools load the tokenizer by either.
+            named = transformers.AutoTokenizer.from_pretrained(name, trust_remote_code=True)
+            expect.assertEqual(tokenizer(TEXTS).input_ids, named(TEXTS).input_ids)
+    secret = transformers.AutoConfig.from_pretrained(adapter, trust_remote_code=True, token="hf_secret")
+    expect.assertNotIn("hf_secret", secret.to_json_string(use_diff=False))
     check_batches(model, tokenizer)
     expect.assertWarnsRegex(UserWarning, "output_attentions", load, output_attentions=True)
     if config.get("prompt_layers"):

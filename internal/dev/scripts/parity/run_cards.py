@@ -1,5 +1,7 @@
 """Runs the code in the model cards of the directories that check_cards.py has prepared."""
 
+import contextlib
+import io
 import json
 import pathlib
 import re
@@ -8,23 +10,30 @@ import sys
 import tempfile
 import traceback
 import unittest
+import unittest.mock
 import warnings
 
+import peft
 import safetensors.torch
 import torch
 import transformers
 
 import common_calls
+import peft_decoder
 
 TOLERANCE = 1e-4
 expect = unittest.TestCase()
 
 
 def run_card(adapter, name):
-    """Executes the card's code as printed, and returns its variables."""
+    """Executes the card's code as printed, and returns a model that has the method predict."""
     code = re.search(r"```python\n(.*?)```", (adapter / "README.md").read_text(), re.S)[1]
-    exec(code.replace("ADAPTER", str(name)), variables := {})
-    return variables
+    with contextlib.redirect_stdout(io.StringIO()):
+        exec(code.replace("ADAPTER", str(name)), variables := {})
+    if not (adapter / "modeling_dpt.py").exists():
+        return peft_decoder.Decoder(variables, adapter)
+    expect.assertEqual(3, len(list(filter(None, code.splitlines()))), "lines of code")
+    return variables["model"]
 
 
 def compare(expected, actual):
@@ -43,34 +52,34 @@ def compare(expected, actual):
     return error
 
 
-def predict(card, rows, **options):
-    if "predict" not in card:
-        return card["model"].predict(rows, **options)  # This pads batches.
-    if not card["labels"]:
-        return [card["predict"](**row, **options) for row in rows]
-    return [{"label": card["predict"](**row),
-             "probabilities": dict(zip(card["labels"], card["probabilities"](**row).tolist()))} for row in rows]
+@torch.no_grad()
+def check_plain_peft(model, adapter, rows, expected):
+    """PEFT must give the module's results on a padded batch, without asking to trust the module."""
+    with unittest.mock.patch("builtins.input", return_value="no") as ask:
+        plain = peft.AutoPeftModelForSeq2SeqLM.from_pretrained(str(adapter), dtype=torch.float32)
+        tokenizer = transformers.AutoTokenizer.from_pretrained(adapter)
+    ask.assert_not_called()
+    expect.assertEqual(model.tokenizer.base("a Lamp").input_ids, tokenizer("a Lamp").input_ids)
 
-
-def check_padded_peft(card, rows, expected):
-    """Generates a padded batch with a PEFT adapter, which its card does not."""
-    model, tokenizer = card["model"], card["tokenizer"]
-    seq2seq = model.config.is_encoder_decoder
-    if not seq2seq and model.active_peft_config.is_prompt_learning:
-        return  # PEFT puts the padding between the prompt and the text, as the card warns.
-    ids = [torch.as_tensor(card["encode"](row)).flatten() for row in rows]
-    pad = lambda x: torch.nn.utils.rnn.pad_sequence(x, batch_first=True, padding_side="right" if seq2seq else "left")
-    output = model.generate(input_ids=pad(ids), attention_mask=pad([torch.ones_like(x) for x in ids]), do_sample=False,
-                            repetition_penalty=1.0, max_new_tokens=int(card["metadata"]["max_target_length"]))
-    start = 0 if seq2seq else max(map(len, ids))
-    compare(expected, tokenizer.batch_decode(output[:, start:], skip_special_tokens=True))
-
-
-def check_standard_calls(card, adapter, rows, expected):
-    """Passes raw text to generate, or to a pipeline."""
-    model, tokenizer = card["model"], card["tokenizer"]
+    inputs = model.tokenizer(rows, text_target=["a lamp"] * len(rows), return_tensors="pt")
+    torch.testing.assert_close(plain(**inputs, use_cache=False).logits, model(**inputs).logits, atol=1e-3, rtol=1e-3)
     if isinstance(expected[0], str):
-        output = model.generate(**tokenizer([row["text"] for row in rows], padding=True, return_tensors="pt"))
+        del inputs["labels"]
+        output = plain.generate(**inputs, generation_config=model.generation_config, use_cache=False)
+        compare(expected, [model.tokenizer.target_text(ids) for ids in output.tolist()])
+
+    # PEFT drops the task, so the card's code must not run on what it saves.
+    with tempfile.TemporaryDirectory() as saved:
+        plain.save_pretrained(saved)
+        expect.assertRaises((OSError, ValueError), run_card, adapter, saved)
+
+
+def check_standard_calls(model, adapter, rows, expected):
+    """Passes raw text to generate, or to a pipeline."""
+    tokenizer = model.tokenizer
+    if isinstance(expected[0], str):
+        texts = [row["text"] for row in rows]
+        output = model.generate(**tokenizer(texts, padding=True, return_tensors="pt"))
         plain = [re.sub(r"<extra_id_\d+>", "", text) for text in expected]
         compare(plain, tokenizer.batch_decode(output, skip_special_tokens=True))
     elif hasattr(model, "head"):
@@ -81,12 +90,13 @@ def check_standard_calls(card, adapter, rows, expected):
                 expect.assertAlmostEqual(want["probabilities"][entry["label"]], entry["score"], delta=TOLERANCE)
 
 
-def check_saved_by_peft(card, adapter):
-    """PEFT drops the metadata, so the card's code no longer knows the template."""
-    with tempfile.TemporaryDirectory() as saved:
-        card["model"].save_pretrained(saved)
-        card["tokenizer"].save_pretrained(saved)
-        expect.assertRaisesRegex(ValueError, "dropped the adapter's task", run_card, adapter, saved)
+def check_sources(model, rows, expected):
+    """Compares the formatted texts, in which a tiny model or truncation could hide a difference."""
+    tokenizer, task = model.tokenizer, model.tokenizer.find_task(None)
+    split_questions = sys.modules[tokenizer.find_task.__module__].split_questions
+    sources = [tokenizer.format(question, task)[0] for row in rows for question in split_questions(row, task)]
+    for want, got in zip(expected, sources, strict=True):
+        expect.assertEqual(want, got)
 
 
 def edit_json(path, edit):
@@ -112,13 +122,13 @@ def change_tokenizer(adapter):
 
 
 FAULTS = {"v10-layers-text": [change_base, ignore_prompts], "roberta-layers-single": [change_base, ignore_prompts],
-          "cased-head-single": [change_tokenizer], "flan-t5-small-layers-text": [ignore_prompts],
-          "e5-small-v2-layers-single": [ignore_prompts]}
+          "v10-input-rank": [change_base], "cased-head-single": [change_tokenizer],
+          "flan-t5-small-layers-text": [ignore_prompts], "e5-small-v2-layers-single": [ignore_prompts]}
 
 
 COMMON_CALLS = {"bert-layers-single", "roberta-layers-single", "mpnet-layers-single", "cased-head-single",
                 "cleaning-layers-text", "flan-t5-small-layers-text", "flan-t5-base-layers-text",
-                "t5-small-layers-text", "e5-small-v2-layers-single"}
+                "t5-small-layers-text", "e5-small-v2-layers-single", "embedded-input-text", "flan-t5-small-input-text"}
 
 
 def check(directory):
@@ -126,21 +136,28 @@ def check(directory):
     expected = json.loads((directory / "expected.json").read_text())
     rows, predictions = expected["rows"], expected["predictions"]
 
-    card = run_card(adapter, adapter)
-    error = compare(predictions, predict(card, rows))
+    model = run_card(adapter, adapter)
+    error = compare(predictions, model.predict(rows))
+    result = f"{len(predictions)} predictions are equal" + (f", with probabilities within {error:.0e}" if error else "")
+    if "sources" in expected:  # The case tests a layout of rows, and the others test everything else.
+        check_sources(model, expected["source_rows"], expected["sources"])
+        return f"{result}, and so are {len(expected['sources'])} sources"
+
     if "beams" in expected:
-        compare(expected["beams"], predict(card, rows[:4], num_beams=3))
-    if "predict" not in card:
-        check_standard_calls(card, adapter, rows[:4], predictions[:4])
-        with expect.assertRaisesRegex(ValueError, "trust_remote_code"):
-            transformers.AutoTokenizer.from_pretrained(adapter, trust_remote_code=False)
-    elif "beams" in expected:
-        check_padded_peft(card, rows[:4], predictions[:4])
+        compare(expected["beams"], model.predict(rows[:4], num_beams=3))
+    if isinstance(model, peft_decoder.Decoder):
+        # PEFT puts the padding between a prompt and the text, as the card warns.
+        if "beams" in expected and not model.model.active_peft_config.is_prompt_learning:
+            compare(predictions[:4], model.generate(rows[:4]))
+    else:
+        check_standard_calls(model, adapter, rows[:4], predictions[:4])
+        if (adapter / "adapter_config.json").exists():
+            check_plain_peft(model, adapter, rows[:4], predictions[:4])
+        else:
+            with expect.assertRaisesRegex(ValueError, "trust_remote_code"):
+                transformers.AutoTokenizer.from_pretrained(adapter, trust_remote_code=False)
 
-    if directory.name == "v10-lora-rank":
-        check_saved_by_peft(card, adapter)
-
-    compare(predictions[:1], predict(run_card(adapter, "test/" + directory.name), rows[:1]))
+    compare(predictions[:1], run_card(adapter, "test/" + directory.name).predict(rows[:1]))
 
     for inject in FAULTS.get(directory.name, []):
         with tempfile.TemporaryDirectory() as temporary:
@@ -148,10 +165,9 @@ def check(directory):
             with expect.assertRaisesRegex(RuntimeError, "does not match the probe", msg=inject.__name__):
                 run_card(copy, copy)
 
-    result = f"{len(rows)} predictions are equal" + (f", with probabilities within {error:.0e}" if error else "")
     if directory.name in COMMON_CALLS:
         with torch.no_grad():
-            result += common_calls.check(adapter, card["model"], card["tokenizer"])
+            result += common_calls.check(adapter, model, model.tokenizer)
     return result
 
 
