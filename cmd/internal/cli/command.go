@@ -134,8 +134,11 @@ func (c *Command) Hint(name, advice string) { c.hints[name] = advice }
 // could also be the name of a job does so only if isRun reports true.
 func (c *Command) AcceptRunDir(isRun func(dir string) bool) { c.isRun = isRun }
 
-// Exclusive makes it a usage error to set both flags.
+// Exclusive makes it a usage error to set both flags, unless the command line overrides a variable.
 func (c *Command) Exclusive(a, b string) { c.exclusive = append(c.exclusive, [2]string{a, b}) }
+
+// Exclusive calls [Command.Exclusive] on the group's command.
+func (g *Group) Exclusive(a, b string) { g.cmd.Exclusive(a, b) }
 
 // Parse sets and validates the flags without running the command.
 func (c *Command) Parse(args []string) error {

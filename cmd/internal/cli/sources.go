@@ -42,7 +42,7 @@ func (c *Command) readSources() error {
 	for _, name := range append(names, slices.Sorted(maps.Keys(c.aliases))...) {
 		// An empty variable counts as unset, because a manifest cannot always omit one.
 		value := os.Getenv(envName(name))
-		if c.Changed(name) || value == "" || commandLineOnly(name) {
+		if c.Changed(name) || value == "" || commandLineOnly(name) || c.isExcluded(name) {
 			continue
 		}
 		if err := c.set.Set(name, value); err != nil {
@@ -57,10 +57,12 @@ func (c *Command) readSources() error {
 	return c.readFile(c.config)
 }
 
-// Overrides reports whether a flag is on the command line while a conflicting one has only been set by
-// its variable. The command line takes precedence, as --cpu does on a machine that exports DPT_GPU.
-func (c *Command) Overrides(name, other string) bool {
-	return c.typed[name] && c.fromEnvironment[other] != ""
+// isExcluded reports whether the command line has the other flag of a mutually exclusive pair. It then
+// takes precedence over this flag's variable, as --cpu does on a machine that exports DPT_GPU.
+func (c *Command) isExcluded(name string) bool {
+	return slices.ContainsFunc(c.exclusive, func(pair [2]string) bool {
+		return pair[0] == name && c.typed[pair[1]] || pair[1] == name && c.typed[pair[0]]
+	})
 }
 
 // environmentNote names the variables behind the flags and values that an error's message mentions,

@@ -24,6 +24,7 @@ func (f *Device) Bind(g *cli.Group) {
 		cli.AtLeast(0)).
 		DefaultText("a free GPU if supported, else the CPU")
 	g.Bool(&f.cpu, "cpu", "use the CPU")
+	g.Exclusive("gpu", "cpu")
 	g.String(&f.engine, "engine",
 		"use engine `NAME`: auto, cpu, portable, or cuda if built in")
 	g.String(&f.dtype, "dtype", "compute matmuls in `TYPE`: f32, bf16 or auto, which is the running job's, or else "+
@@ -35,15 +36,11 @@ func (f *Device) Bind(g *cli.Group) {
 }
 
 // Options returns the selected options, or an error if this build does not support them.
-func (f *Device) Options(cmd *cli.Command) (model.Options, error) {
+func (f *Device) Options() (model.Options, error) {
 	o := model.Options{
 		Device: model.Auto, Engine: f.engine, DType: f.dtype, Threads: f.threads, MaxMemory: int64(f.memory) << 20,
 	}
 	switch {
-	case f.cpu && f.gpu >= 0 && cmd.Overrides("gpu", "cpu"):
-		o.Device = model.GPU(f.gpu)
-	case f.cpu && f.gpu >= 0 && !cmd.Overrides("cpu", "gpu"):
-		return o, cmd.Usagef("--gpu %d and --cpu are mutually exclusive", f.gpu)
 	case f.cpu:
 		o.Device = model.CPU
 	case f.gpu >= 0:

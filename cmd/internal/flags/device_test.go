@@ -16,8 +16,10 @@ func TestDeviceOptions(t *testing.T) {
 		var f Device
 		cmd := cli.NewCommand("test", "", "")
 		f.Bind(cmd.Group("Engine"))
-		require.NoError(t, cmd.Parse(strings.Fields(args)))
-		return f.Options(cmd)
+		if err := cmd.Parse(strings.Fields(args)); err != nil {
+			return model.Options{}, err
+		}
+		return f.Options()
 	}
 
 	o, err := parse("--cpu --threads 3 --max-memory 2")
@@ -39,7 +41,7 @@ func TestCPUFlagOverridesTheGPUVariable(t *testing.T) {
 	f.Bind(cmd.Group("Engine"))
 	require.NoError(t, cmd.Parse([]string{"--cpu"}))
 
-	o, err := f.Options(cmd)
+	o, err := f.Options()
 	require.NoError(t, err)
 	assert.Equal(t, model.CPU, o.Device)
 }

@@ -94,7 +94,7 @@ func (f *benchFlags) check(ctx context.Context, cmd *cli.Command, std cli.IO) (e
 		return cmd.Usagef("--%s", err)
 	}
 
-	f.Options, err = f.device.Options(cmd)
+	f.Options, err = f.device.Options()
 	if err != nil {
 		return err
 	}

@@ -56,7 +56,7 @@ func (f *pipelineFlags) bindModel(cmd *cli.Command) {
 // check validates the parsed flags and resolves RUN, which runArgs holds unless it is empty.
 // Download progress goes to stderr.
 func (f *pipelineFlags) check(ctx context.Context, cmd *cli.Command, runArgs []string, stderr io.Writer) (err error) {
-	f.options, err = f.device.Options(cmd)
+	f.options, err = f.device.Options()
 	if err != nil {
 		return err
 	}

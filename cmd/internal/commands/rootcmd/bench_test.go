@@ -81,7 +81,7 @@ func TestBenchUsage(t *testing.T) {
 		"step --batch 0":                   "--batch 0: want at least 1",
 		"step --shape tiny --time -1s":     "want more than 0s",
 		"step --max-memory -1":             "--max-memory -1: want",
-		"step --cpu --gpu 1 --shape tiny":  "--gpu 1 and --cpu",
+		"step --cpu --gpu 1 --shape tiny":  "--gpu and --cpu",
 		"step --shape tiny --tokenizer ab": "unknown flag --tokenizer",
 	} {
 		code, out, errs := cmdtest.Run(t, nil, strings.Fields("bench "+args)...)

@@ -38,7 +38,7 @@ func TestUsageErrors(t *testing.T) {
 		{"score --data " + file + " --adapter " + file + " --grad g --logits g", "--grad and --logits are both g"},
 		{"score --data " + file + " --threads -1", "--threads -1: want at least 0"},
 		{"score --data " + file + " --max-source-length x", "--max-source-length x: want an integer"},
-		{"score --data " + file + " --gpu 0 --cpu", "--gpu 0 and --cpu"},
+		{"score --data " + file + " --gpu 0 --cpu", "--gpu and --cpu"},
 		{"score --data " + file + " --model " + file, "found a file, want a directory"},
 		{"eval", "dpt eval: --task is missing"},
 		{"eval --task squad", "--task squad: want one of boolq, cb,"},

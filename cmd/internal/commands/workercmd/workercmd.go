@@ -146,7 +146,7 @@ func classify(ctx context.Context, err error) error {
 
 // start obtains the worker's credentials and runs it.
 func (f *workerFlags) start(ctx context.Context, cmd *cli.Command, std cli.IO) error {
-	options, err := f.engine.Options(cmd)
+	options, err := f.engine.Options()
 	if err != nil {
 		return err
 	}

@@ -484,6 +484,10 @@ func TestIncompatibleWorkersAreRejected(t *testing.T) {
 	err = <-same
 	assert.Truef(t, contains(err, "all-reduce address "+addr), "worker with a duplicate all-reduce address: %v", err)
 
+	_, moved := c.startWorker("c", func(w *worker.Config) { w.Readvertise = func(net.Addr) string { return addr } })
+	err = <-moved
+	assert.Truef(t, contains(err, "all-reduce address "+addr), "worker that has moved to a duplicate address: %v", err)
+
 	select {
 	case err := <-ended:
 		assert.Fail(t, fmt.Sprintf("the good worker ended with %v", err))
