@@ -64,7 +64,9 @@ func WrittenFiles(tokenizerFiles map[string][]byte) []string {
 // If it needs the base model, it reads one weight matrix at a time.
 func Write(dir string, a Adapter) error {
 	files, err := tokenizerFiles(a)
-	addsModule := a.OpenModel != nil && !a.Base.DecoderOnly
+
+	// The module cannot load a model without a name, such as the embedded one, so its probe would be wasted.
+	addsModule := a.OpenModel != nil && a.BaseModel != "" && !a.Base.DecoderOnly
 	if err == nil && (addsModule || NeedsModel(a.File)) {
 		err = a.readModel(files)
 	}
