@@ -80,9 +80,11 @@ func TestCostOfDefaults(t *testing.T) {
 		{"E5-Small", "", "", cost{10_082, true, 83, 4, 16}},
 		{"BERT-Base", "", "", cost{20_066, true, 166, 4, 16}},
 
-		{"T5-Small", "", "lora", cost{294_912, true, 3538, 4, 16}},
-		{"T5-Base", "", "lora", cost{884_736, true, 10616, 4, 16}},
-		{"T5-Large", "", "lora", cost{2_359_296, true, 28311, 4, 8}},
+		// LoRA adapts all linear layers of a T5, except on SuperGLUE.
+		{"T5-Base", "rte", "lora", cost{884_736, true, 10616, 4, 16}},
+		{"T5-Small", "", "lora", cost{1_081_344, true, 12976, 2, 8}},
+		{"T5-Base", "", "lora", cost{3_244_032, true, 38928, 2, 4}},
+		{"T5-Large", "", "lora", cost{8_650_752, true, 103809, 2, 2}},
 		{"SmolLM2-135M", "", "lora", cost{460_800, true, 5529, 2, 16}},
 	} {
 		name := fmt.Sprintf("%s, task %q, method %q", test.model, test.task, test.method)

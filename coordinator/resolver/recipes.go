@@ -141,7 +141,7 @@ func (r *resolver) defaultLearningRate() candidate[float64] {
 		return because(0.01, "a linear head alone")
 	case r.Method == adapter.MethodLoRA && standard && r.Family == job.Encoder:
 		return because(3e-4, "recipe standard for LoRA on an encoder")
-	case r.Method == adapter.MethodLoRA:
+	case r.Method == adapter.MethodLoRA: // 0.01 is faster in short runs, but within a factor of three of diverging.
 		return because(3e-3, "LoRA")
 	case r.Method == prompt.PT && standard && generatingT5:
 		return because(30.0, "recipe standard for prompt tuning on a T5")
@@ -265,6 +265,8 @@ func (r *resolver) recipeDefaults() defaults {
 		d = d.forLinearHead(r.Method)
 	case r.Family == job.EncoderDecoder && r.isSuperGLUE():
 		d = d.forSuperGLUE(r.hasTask("record"))
+	case r.Family == job.EncoderDecoder && r.Method == adapter.MethodLoRA:
+		d = d.forGeneratingLoRA()
 	}
 
 	if r.hasConversations() {
@@ -335,6 +337,14 @@ func (d defaults) forSuperGLUE(hasReCoRD bool) defaults {
 		d.batchSize = 32       // This lets 32 workers share a step.
 		d.maxTargetLength = 32 // An answer is the name of an entity.
 	}
+	return d
+}
+
+// forGeneratingLoRA adapts all linear layers of a T5, which learn a new task in far fewer steps than the
+// query and value projections alone. That has not been measured on SuperGLUE or on a decoder-only model.
+func (d defaults) forGeneratingLoRA() defaults {
+	d.source = "recipe standard for LoRA on a T5"
+	d.loraTargets = adapter.AllLinear
 	return d
 }
 

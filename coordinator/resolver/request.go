@@ -79,7 +79,8 @@ type Request struct {
 	LoRARank int
 	// LoRAAlpha, divided by the rank, scales LoRA's updates. It defaults to the rank.
 	LoRAAlpha float64
-	// LoRATargets is "all-linear" or a comma-separated list of module names. It defaults to the query
+	// LoRATargets is "all-linear" or a comma-separated list of module names. In [Standard], it defaults
+	// to all-linear for a classifier, and for a T5 outside SuperGLUE. Otherwise it defaults to the query
 	// and value projections.
 	LoRATargets string
 	// Head predicts with a classifier ("linear") or with the decoder ("lm"). By default, the model and

@@ -92,7 +92,8 @@ func Bind(cmd *cli.Command) *Flags {
 		DefaultText("the rank")
 	g.String(&s.LoRATargets, "target-modules", "adapt all-linear or the comma-separated `MODULES`, named as in "+
 		"Transformers: q,v in T5, query,value in BERT, and q_proj,v_proj in Llama and Qwen", cli.NotEmpty).
-		DefaultText("those two, or all-linear for a classifier").Alias("lora-target-modules")
+		DefaultText("all-linear for a classifier or a T5 outside SuperGLUE, or else those two").
+		Alias("lora-target-modules")
 
 	g = f.group("Head")
 	g.Choice(&s.Head, "head", "predict with a classifier on the encoder output (linear) or with the decoder (lm)",

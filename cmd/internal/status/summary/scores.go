@@ -214,7 +214,7 @@ func moreCapacity(method string) string {
 	case adapter.MethodFull:
 		return ""
 	case adapter.MethodLoRA:
-		return "a higher --lora-r, --target-modules all-linear, "
+		return "a higher --lora-r, more --target-modules, "
 	}
 	return "--method lora, "
 }

@@ -77,7 +77,7 @@ func TestSummary(t *testing.T) {
 func TestNoGainAdviceFitsTheMethod(t *testing.T) {
 	metrics := dataset.Metrics{{Name: "accuracy", Value: 50}}
 	for method, want := range map[string]string{
-		"dpt": "--lr, --method lora, or", "lora": "--lr, a higher --lora-r, --target-modules all-linear, or",
+		"dpt": "--lr, --method lora, or", "lora": "--lr, a higher --lora-r, more --target-modules, or",
 		"ft": "--lr, or",
 	} {
 		var spec job.Spec

@@ -267,7 +267,7 @@ METHODS = {
     "DPT": (input_dpt(20, 8), 1, True),
     "Per-layer DPT, rank 4": (per_layer_dpt(10, 4), 0.3, False),
     "Per-layer DPT, rank 16": (per_layer_dpt(32, 16), 0.3, False),
-    "LoRA": ("--method lora --lora-r 8 --optimizer adamw", 0.003, False),
+    "LoRA": ("--method lora --lora-r 8 --target-modules q,v --optimizer adamw", 0.003, False),
 }
 
 
