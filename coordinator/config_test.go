@@ -40,7 +40,7 @@ func TestInvalidConfig(t *testing.T) {
 }
 
 // A job runs with only the required fields set, and its state directory stays tied to it.
-func TestStandaloneJobWithDefaults(t *testing.T) {
+func TestJobWithDefaults(t *testing.T) {
 	testutil.Watchdog(t)
 	s := jobtest.Settings()
 	s.Steps = 2
@@ -59,13 +59,9 @@ func TestStandaloneJobWithDefaults(t *testing.T) {
 	require.Falsef(t, first.AlreadyDone, "got %+v", first)
 	assert.NoError(t, <-workerErr, "worker")
 
-	cfg.Listener, cfg.Queue = testutil.Listen(t), true
-	_, err = coordinator.Run(t.Context(), cfg)
-	assert.ErrorContains(t, err, "standalone job", "queue mode, want the state directory rejected")
-
 	prompt := testutil.ReadFile(t, cfg.Out, "adapter.safetensors")
 	testutil.RemoveFile(t, cfg.Out, "adapter.safetensors")
-	cfg.Listener, cfg.Queue = testutil.Listen(t), false
+	cfg.Listener = testutil.Listen(t)
 	second, err := coordinator.Run(t.Context(), cfg)
 	require.NoError(t, err, "second run")
 	require.Truef(t, second.AlreadyDone, "second run: got %+v", second)

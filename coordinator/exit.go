@@ -7,26 +7,15 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/internal/entry"
 	"github.com/dptune/dpt/coordinator/internal/fsm"
 	"github.com/dptune/dpt/coordinator/internal/leader"
 	"github.com/dptune/dpt/coordinator/internal/replica"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/internal/awake"
-	"github.com/dptune/dpt/internal/fault"
 )
 
 // This file decides when and how a replica stops.
-
-// LoadError reports that the settings, model or data of a standalone job are unusable, or differ
-// from those of the job in the state directory.
-type LoadError struct{ Err error }
-
-func (e *LoadError) Error() string { return e.Err.Error() }
-
-func (e *LoadError) Unwrap() error { return e.Err }
-
-// Permanent reports whether a retry would fail too, which is true unless an I/O error is the cause.
-func (e *LoadError) Permanent() bool { return !fault.IsIO(e.Err) }
 
 // A job can be resumed after these errors of [Run].
 var (
@@ -48,7 +37,7 @@ var (
 )
 
 const (
-	// After the standalone job ends, a replica polls for up to lingerTimeout until the others have
+	// After the job ends, a replica polls for up to lingerTimeout until the others have
 	// written their outputs too.
 	lingerTimeout, lingerPoll = 10 * time.Second, 100 * time.Millisecond
 	// reportTimeout bounds a follower's report to the leader.
@@ -92,30 +81,6 @@ func (t *task) waitForDisk(cause error) error {
 	}
 }
 
-// endTerm stops the term, if any, before shutdown and transfers leadership to another replica.
-func (p *process) endTerm(t *term, stopped bool, err error) {
-	broken := errors.Is(err, errBroken)
-	var timeout <-chan time.Time
-	if broken {
-		// raft may never resolve a proposal of the event loop, or the barrier with which a standalone job
-		// starts, even before the first term. Shutdown unblocks them.
-		p.node.Shutdown()
-		timeout = time.After(brokenGrace)
-	}
-
-	if t != nil {
-		t.stop(err)
-		select {
-		case <-t.done:
-		case <-timeout:
-		}
-	}
-
-	if !broken && (stopped || err != nil) {
-		p.node.HandOver("", p.cfg.Logger)
-	}
-}
-
 // waits holds a replica's waits for a leader, and for the outputs of a job that has ended.
 type waits struct{ leader, outputs awake.Wait }
 
@@ -143,6 +108,57 @@ func outcome(failed *FailedError) error {
 	return nil
 }
 
+// isFinal reports whether err, which may be nil, is an outcome of the job that a restart would
+// only repeat: it has finished, has failed, or cannot start.
+func isFinal(err error) bool {
+	if failure, ok := errors.AsType[*leader.LoadFailure](err); ok {
+		return failure.Final
+	}
+	_, failed := errors.AsType[*FailedError](err)
+	return err == nil || failed
+}
+
+// stay keeps answering workers and clients after the job has ended with outcome, which it returns
+// once ctx is canceled.
+func (p *process) stay(ctx context.Context, serving *task, outcome error) error {
+	if failure, ok := errors.AsType[*leader.LoadFailure](outcome); ok {
+		p.status.StartFailure.Store(new(entry.TruncateReason(failure.Error())))
+	}
+	if f := p.cfg.Observer.Staying; f != nil {
+		f(p.result(ctx, outcome))
+	}
+
+	ticker := time.NewTicker(superviseInterval)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-p.node.Leadership():
+		case <-ticker.C:
+		case err := <-p.node.Broken():
+			return fmt.Errorf("%w: %w", errBroken, err)
+		case <-serving.done:
+			return fmt.Errorf("serve workers on %s: %w", p.cfg.Listener.Addr(), serving.err)
+		case <-ctx.Done():
+			return outcome
+		}
+
+		if p.node.Stopped() {
+			return errRemoved
+		}
+		if j := p.job.Load(); j != nil && j.ID != p.node.Status().JobID {
+			return outputs.ErrSuperseded
+		}
+
+		// Tokens still need a leader that the others can find, although nothing is left to train.
+		p.server.DropFormerLeader()
+		if id, addr := p.node.Leader(); id == p.node.ID() && (addr == "" || !p.node.IsCaughtUpLeader()) {
+			if err := p.assumeLeadership(); endsProcess(err) {
+				return err
+			}
+		}
+	}
+}
+
 // endsProcess reports whether the error that ended a term must also stop the replica.
 func endsProcess(err error) bool { return err != nil && !errors.Is(err, replica.ErrDeposed) }
 
@@ -168,15 +184,9 @@ func (p *process) reportFinished(ctx context.Context) bool {
 
 func (p *process) result(ctx context.Context, err error) (*Result, error) {
 	stopped := ctx.Err() != nil && errors.Is(err, context.Cause(ctx))
-	if p.cfg.Queue {
-		if stopped {
-			err = nil
-		}
-		return &Result{Out: p.cfg.Out}, err
-	}
 
-	res := &Result{Out: p.cfg.Out, AlreadyDone: !p.own.ran.Load()}
-	if j := p.own.Loaded(); j != nil {
+	res := &Result{Out: p.cfg.Out, AlreadyDone: p.alreadyDone.Load()}
+	if j := p.job.Load(); j != nil {
 		res.Majority = j.Majority
 	}
 	status := p.node.Status()

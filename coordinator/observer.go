@@ -3,7 +3,6 @@ package coordinator
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
@@ -19,7 +18,7 @@ type Observer struct {
 	// Opened is called once the raft log is open. state is safe for concurrent use until Run
 	// returns.
 	Opened func(state func() ReplicaState)
-	// JobStarted is called when a job starts or resumes, with the number of committed steps.
+	// JobStarted is called when the job starts or resumes, with the number of committed steps.
 	JobStarted func(spec job.Spec, step ids.Step)
 	// Step is called for each committed step.
 	Step func(r fsm.StepRecord)
@@ -29,6 +28,8 @@ type Observer struct {
 	GenerationStarted func(g ids.Generation, workers int, after ids.Step)
 	// Committed is called on the leader with the time from a step's proposal to its commit.
 	Committed func(latency time.Duration)
+	// Staying is called when Config.Stay keeps Run from returning, with what it would have returned.
+	Staying func(*Result, error)
 }
 
 // ReplicaState is a snapshot of a replica's status.
@@ -36,7 +37,7 @@ type ReplicaState struct {
 	ID     string
 	Leader string // The leader's ID, or empty if unknown.
 	Leads  bool   // This replica is the leader.
-	// Waiting is nil if the replica could lead the running job. Otherwise it reports that there is
+	// Waiting is nil if the replica could lead the job. Otherwise it reports that there is
 	// no leader, or that the log is being replayed or the job loaded.
 	Waiting error
 	// Stalled is nil unless this replica leads and its event loop has stopped responding.
@@ -46,15 +47,13 @@ type ReplicaState struct {
 	// Replicas lists all replicas, or is nil without replication. Only the leader knows their lag.
 	Replicas []replica.Member
 
-	Generation ids.Generation     // The most recent generation.
-	Workers    int                // The size of that generation.
-	Ready      int                // Workers that have loaded the model; valid on the leader.
-	Jobs       map[fsm.Status]int // The number of jobs in each status.
-	Blocked    int                // The queued and running jobs that are blocked; valid on the leader.
+	Generation ids.Generation // The most recent generation.
+	Workers    int            // The size of that generation.
+	Ready      int            // Workers that have loaded the model; valid on the leader.
 
-	// The remaining fields describe the current or most recent job.
+	// The remaining fields describe the job. They are zero until it has started.
 
-	Job        string // The job's name, or empty if there is none.
+	Status     Status
 	Step       ids.Step
 	TotalSteps ids.Step
 	Last       *fsm.StepRecord // The latest step, or nil.
@@ -76,7 +75,6 @@ func (p *process) state() ReplicaState {
 		Leads:     n.IsLeader(),
 		Unapplied: n.Unapplied(),
 		Ready:     int(p.status.ReadyWorkers.Load()),
-		Jobs:      map[fsm.Status]int{},
 	}
 
 	if at := p.status.Ticked.Load(); at != nil && time.Since(*at) > maxStall {
@@ -92,6 +90,7 @@ func (p *process) state() ReplicaState {
 		s.Waiting = errElecting
 	case !n.Replayed():
 		s.Waiting = errReplaying
+	case p.status.StartFailure.Load() != nil: // Clients must reach the replica to learn the reason.
 	case p.loadReport().State != coordpb.LoadState_LOAD_STATE_LOADED:
 		s.Waiting = errors.New(p.status.Loading())
 	}
@@ -100,40 +99,32 @@ func (p *process) state() ReplicaState {
 		s.Replicas, _ = n.Membership().Members() // Fails only when raft has stopped.
 	}
 
-	n.View(func(m *fsm.Machine) {
-		generation, members := m.Generation()
-		s.Generation = generation
-		s.Workers = len(members)
-		s.Step = m.Step()
-		s.TotalSteps = m.TotalSteps()
-		s.Best = m.Best()
-		s.Job = m.Request().Name
-
-		if recent := m.Recent(); len(recent) > 0 {
-			last := recent[len(recent)-1]
-			s.Last = &last
-		}
-		if all := m.Evaluations(); len(all) > 0 {
-			last := all[len(all)-1]
-			s.Evaluation = &last
-		}
-
-		s.Jobs[fsm.Waiting] = len(m.Queue())
-		for _, e := range m.Ended() {
-			s.Jobs[e.Status]++
-		}
-
-		unfinished := slices.Clone(m.Queue())
-		if m.Status() == fsm.Running {
-			s.Jobs[m.Status()]++
-			unfinished = append(unfinished, m.Request())
-		}
-		for _, q := range unfinished {
-			if _, blocked := p.status.Blocked.Load(q.ID); blocked {
-				s.Blocked++
-			}
-		}
-	})
-
+	switch {
+	case p.status.StartFailure.Load() != nil:
+		s.Status = Failed
+	case p.status.Starting.Load():
+		s.Status = Pending
+	default:
+		n.View(s.describeJob)
+	}
 	return s
+}
+
+func (s *ReplicaState) describeJob(m *fsm.Machine) {
+	generation, members := m.Generation()
+	s.Generation = generation
+	s.Workers = len(members)
+	s.Step = m.Step()
+	s.TotalSteps = m.TotalSteps()
+	s.Best = m.Best()
+	s.Status = m.Status()
+
+	if recent := m.Recent(); len(recent) > 0 {
+		last := recent[len(recent)-1]
+		s.Last = &last
+	}
+	if all := m.Evaluations(); len(all) > 0 {
+		last := all[len(all)-1]
+		s.Evaluation = &last
+	}
 }

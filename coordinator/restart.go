@@ -4,20 +4,23 @@ import (
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/fsm"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/internal/injected"
 )
 
-// This file decides what the start of a standalone coordinator does with the job in its log.
+// This file decides what the start of a coordinator does with the job in its log.
 
 // action is what a start does with the existing job.
 type action string
 
 const (
+	// begin starts the job in a log that has none.
+	begin action = "begin"
 	// keep leaves the log as it is. A running job continues, and an ended one has its outputs
 	// rewritten.
 	keep action = "keep"
-	// resume queues the job again with its committed state, and with this start's length.
+	// resume continues the job from its committed state, with this start's length.
 	resume action = "resume"
-	// replace discards the job with its state and its tokens, and queues this start's job.
+	// replace discards the job with its state and its tokens, and begins this start's job.
 	replace action = "replace"
 	// refuse leaves the log as it is, and fails the start.
 	refuse action = "refuse"
@@ -29,11 +32,6 @@ type runState string
 const (
 	// running also describes a job whose coordinator was stopped or killed.
 	running runState = "running"
-	// resuming means that an earlier start queued the job again, and ended before it ran.
-	resuming runState = "resuming"
-	// cancelled means that an earlier start ended between the two entries of a resume or a replace.
-	// Clients cannot cancel a standalone job.
-	cancelled runState = "cancelled"
 	// finished means that the job has nothing left to train at its length.
 	finished runState = "finished"
 	// halted means that the job failed, or exhausted a patience that the user chose, with steps left.
@@ -66,7 +64,7 @@ func decide(r restart) action {
 	// A replicated log is never replaced. One replica with stale flags or a truncated copy of the data
 	// would otherwise discard the job of all others.
 	if !r.replicated {
-		ended := r.state != running && r.state != resuming
+		ended := r.state != running
 		switch {
 		case r.difference != same && !r.trained:
 			return replace // Nothing is lost, so correcting a flag needs no consent.
@@ -82,29 +80,21 @@ func decide(r restart) action {
 	switch {
 	case r.difference == otherJob:
 		return refuse
-	case r.state == resuming:
-		return keep // The job takes its length from the leader that starts it.
 	case r.difference == otherLength && r.resume:
 		return resume
 	case r.difference == otherLength:
 		return refuse // A mistyped length would change the learning rate schedule.
-	case r.state == cancelled:
-		return resume
 	case r.state == halted && r.resume:
 		return resume
 	}
 	return keep
 }
 
-// stateOf returns the state of the job in m. queued tells whether m is a queued job's checkpoint.
-func stateOf(m *fsm.Machine, queued bool) runState {
+// stateOf returns the state of the job in m.
+func stateOf(m *fsm.Machine) runState {
 	switch {
-	case queued:
-		return resuming
 	case !m.Over():
 		return running
-	case m.Status() == fsm.Cancelled:
-		return cancelled
 	case m.Failure() != nil:
 		return halted
 	case m.StoppedEarly() != "" && m.StopAfter() == 0:
@@ -114,16 +104,15 @@ func stateOf(m *fsm.Machine, queued bool) runState {
 	return finished
 }
 
-// differenceOf compares a spec with that of the job in m, which is in the given state.
-func differenceOf(m *fsm.Machine, state runState, spec job.Spec) difference {
-	if describeDifference(m, spec) == "" {
+// differenceOf compares a spec with that of the job in m.
+func differenceOf(m *fsm.Machine, spec job.Spec) difference {
+	if describeDifference(m, spec) == "" || injected.Enabled(injected.SkipFileComparison) {
 		return same
 	}
 
 	// A job that stopped early may be given a length between its last step and its former one.
 	steps := ids.Step(spec.Steps)
-	mayShorten := m.Finished() || state == resuming
-	longEnough := steps >= m.TotalSteps() || mayShorten && steps > m.Step()
+	longEnough := steps >= m.TotalSteps() || m.Finished() && steps > m.Step()
 	if longEnough && job.CheckResume(m.Spec(), spec) == nil {
 		return otherLength
 	}

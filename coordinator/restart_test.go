@@ -24,20 +24,6 @@ func TestDecide(t *testing.T) {
 		{running, untrained, otherLength}: {byFlags{replace, replace, replace}, byFlags{refuse, resume, refuse}},
 		{running, untrained, otherJob}:    {byFlags{replace, replace, replace}, byFlags{refuse, refuse, refuse}},
 
-		{resuming, trained, same}:          {byFlags{keep, keep, keep}, byFlags{keep, keep, keep}},
-		{resuming, trained, otherLength}:   {byFlags{keep, keep, replace}, byFlags{keep, keep, keep}},
-		{resuming, trained, otherJob}:      {byFlags{refuse, refuse, replace}, byFlags{refuse, refuse, refuse}},
-		{resuming, untrained, same}:        {byFlags{keep, keep, keep}, byFlags{keep, keep, keep}},
-		{resuming, untrained, otherLength}: {byFlags{replace, replace, replace}, byFlags{keep, keep, keep}},
-		{resuming, untrained, otherJob}:    {byFlags{replace, replace, replace}, byFlags{refuse, refuse, refuse}},
-
-		{cancelled, trained, same}:          {byFlags{resume, resume, replace}, byFlags{resume, resume, resume}},
-		{cancelled, trained, otherLength}:   {byFlags{refuse, resume, replace}, byFlags{refuse, resume, refuse}},
-		{cancelled, trained, otherJob}:      {byFlags{refuse, refuse, replace}, byFlags{refuse, refuse, refuse}},
-		{cancelled, untrained, same}:        {byFlags{resume, resume, replace}, byFlags{resume, resume, resume}},
-		{cancelled, untrained, otherLength}: {byFlags{replace, replace, replace}, byFlags{refuse, resume, refuse}},
-		{cancelled, untrained, otherJob}:    {byFlags{replace, replace, replace}, byFlags{refuse, refuse, refuse}},
-
 		{finished, trained, same}:          {byFlags{keep, keep, replace}, byFlags{keep, keep, keep}},
 		{finished, trained, otherLength}:   {byFlags{refuse, resume, replace}, byFlags{refuse, resume, refuse}},
 		{finished, trained, otherJob}:      {byFlags{refuse, refuse, replace}, byFlags{refuse, refuse, refuse}},
@@ -52,7 +38,7 @@ func TestDecide(t *testing.T) {
 		{halted, untrained, otherLength}: {byFlags{replace, replace, replace}, byFlags{refuse, resume, refuse}},
 		{halted, untrained, otherJob}:    {byFlags{replace, replace, replace}, byFlags{refuse, refuse, refuse}},
 	}
-	const states, progresses, differences = 5, 2, 3
+	const states, progresses, differences = 3, 2, 3
 	assert.Len(t, table, states*progresses*differences)
 
 	decideByFlags := func(r row, replicated bool) byFlags {

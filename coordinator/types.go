@@ -16,13 +16,12 @@ type (
 	Best       = fsm.Best
 )
 
-// These are the statuses of a job. The last three are terminal.
+// These are the statuses of a job.
 const (
-	Waiting   = fsm.Waiting
-	Running   = fsm.Running
-	Finished  = fsm.Finished
-	Failed    = fsm.Failed
-	Cancelled = fsm.Cancelled
+	Pending  = fsm.Pending
+	Running  = fsm.Running
+	Finished = fsm.Finished
+	Failed   = fsm.Failed
 )
 
 // These types describe the replicas and their storage in [Config] and [ReplicaState].
@@ -48,8 +47,8 @@ var (
 	ErrFormat = replica.ErrFormat
 )
 
-// Recover converts the state directory of a stopped replica to that of a standalone coordinator,
-// after the permanent loss of a majority.
+// Recover converts the state directory of a stopped replica to that of a coordinator without
+// peers, after the permanent loss of a majority.
 func Recover(dir string, logger *slog.Logger) (replica.Recovered, error) {
 	return replica.Recover(dir, logger)
 }

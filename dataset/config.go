@@ -17,7 +17,6 @@ import (
 	"github.com/dptune/dpt/dataset/internal/pystr"
 	"github.com/dptune/dpt/dataset/internal/rows"
 	"github.com/dptune/dpt/internal/fsutil"
-	"github.com/dptune/dpt/internal/redact"
 )
 
 // TaskConfig defines a task: how a row becomes a source and a target, and how predictions are
@@ -145,7 +144,7 @@ func ReadTaskConfig(path string) (TaskConfig, error) {
 	}
 	d, err := ParseTaskConfig(data)
 	if err != nil {
-		return TaskConfig{}, redact.Contents(path, fmt.Errorf("%s: %w", path, err))
+		return TaskConfig{}, fmt.Errorf("%s: %w", path, err)
 	}
 	return d, nil
 }

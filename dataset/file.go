@@ -14,7 +14,6 @@ import (
 	"strings"
 
 	"github.com/dptune/dpt/dataset/internal/rows"
-	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/internal/setting"
 )
 
@@ -291,16 +290,7 @@ func (f *RowFile) Close() error { return f.file.Close() }
 
 // Columns returns the sorted names of the fields in the first row of a data file.
 func Columns(file string, dialect Dialect) ([]string, error) {
-	return readColumns(os.Open, file, dialect)
-}
-
-// ColumnsIn is like [Columns] for a regular file below the roots.
-func ColumnsIn(roots fsutil.Roots, file string, dialect Dialect) ([]string, error) {
-	return readColumns(roots.Open, file, dialect)
-}
-
-func readColumns(open func(string) (*os.File, error), file string, dialect Dialect) ([]string, error) {
-	f, err := open(file)
+	f, err := os.Open(file)
 	if err != nil {
 		return nil, err
 	}

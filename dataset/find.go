@@ -13,7 +13,6 @@ import (
 
 	"github.com/dptune/dpt/dataset/internal/rows"
 	"github.com/dptune/dpt/internal/fault"
-	"github.com/dptune/dpt/internal/redact"
 )
 
 // splitNames lists the accepted file stems of each split, starting with SuperGLUE's.
@@ -76,19 +75,18 @@ func findSplit(fsys fs.FS, task Task, split string) (splitFiles, error) {
 
 	if err != nil {
 		done()
-		return splitFiles{}, splitError(in, dir, task, split, err)
+		return splitFiles{}, splitError(task, split, err)
 	}
 
 	return splitFiles{in, names, done}, nil
 }
 
 // splitError wraps an error of filesOf, unless it is nil.
-func splitError(fsys fs.FS, dir string, task Task, split string, err error) error {
+func splitError(task Task, split string, err error) error {
 	if err == nil {
 		return nil
 	}
-	err = fmt.Errorf("cannot open the %s split of %s: %w", split, task.Name(), err)
-	return redact.Contents(displayPath(fsys, dir), err)
+	return fmt.Errorf("cannot open the %s split of %s: %w", split, task.Name(), err)
 }
 
 // filesOf lists the files of a split in a task's directory.
@@ -271,7 +269,7 @@ func MayHaveTrainingSplit(fsys fs.FS, task Task) (bool, error) {
 	dir, isArchive, err := locateTask(fsys, task)
 	if err == nil && !isArchive {
 		_, err = filesOf(fsys, dir, task, splitTrain)
-		err = splitError(fsys, dir, task, splitTrain, err)
+		err = splitError(task, splitTrain, err)
 	}
 
 	if errors.Is(err, fs.ErrNotExist) {

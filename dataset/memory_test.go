@@ -10,7 +10,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/dataset/internal/rows"
-	"github.com/dptune/dpt/internal/redact"
 )
 
 func TestSplitMustFitInMemory(t *testing.T) {
@@ -25,5 +24,5 @@ func TestSplitMustFitInMemory(t *testing.T) {
 	}
 
 	assert.NoError(t, read(80e6))
-	assert.Contains(t, redact.Message(read(70e6)), "the first 18 examples need all of the 0.07 GB of available memory")
+	assert.ErrorContains(t, read(70e6), "the first 18 examples need all of the 0.07 GB of available memory")
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
 	"path/filepath"
 	"strings"
 
@@ -17,15 +18,12 @@ const wantDir = "a directory or zip archive with files such as train.csv, or wit
 // OpenDir opens a data directory or zip archive that holds either one task's files or one
 // subdirectory per task. An empty dir selects the embedded data set (package mini). Errors from
 // Load on the result include dir in file names.
-func OpenDir(dir string) (fs.FS, error) { return OpenDirIn(nil, dir) }
-
-// OpenDirIn is like [OpenDir], but reads only below the root directories, unless they are nil.
-func OpenDirIn(roots fsutil.Roots, dir string) (fs.FS, error) {
+func OpenDir(dir string) (fs.FS, error) {
 	if dir == "" {
 		return namedFS{FS: mini.FS(), dir: "embedded"}, nil
 	}
 
-	info, err := roots.Stat(dir)
+	info, err := os.Stat(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("data directory %q does not exist, want %s", dir, wantDir)
 	}
@@ -36,7 +34,7 @@ func OpenDirIn(roots fsutil.Roots, dir string) (fs.FS, error) {
 	if !info.IsDir() && strings.EqualFold(filepath.Ext(dir), ".zip") {
 		// The file is closed when the archive is garbage collected.
 		parent := filepath.Dir(dir)
-		archive, _, err := openZip(namedFS{FS: roots.DirFS(parent), dir: parent}, filepath.Base(dir))
+		archive, _, err := openZip(namedFS{FS: fsutil.DirFS(parent), dir: parent}, filepath.Base(dir))
 		return archive, err
 	}
 
@@ -44,7 +42,7 @@ func OpenDirIn(roots fsutil.Roots, dir string) (fs.FS, error) {
 		return nil, fmt.Errorf("data directory %q is a file, want %s; %s",
 			dir, wantDir, JoinAdvice("SOURCES", "TARGETS", "FILE.tsv"))
 	}
-	return namedFS{FS: roots.DirFS(dir), dir: dir}, nil
+	return namedFS{FS: fsutil.DirFS(dir), dir: dir}, nil
 }
 
 // namedFS is a file system whose paths are prefixed with dir in error messages.

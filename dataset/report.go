@@ -29,7 +29,6 @@ type ClassReport struct {
 	Support   int     `json:"support"` // Support is the number of examples that have the label.
 
 	hits, predicted int
-	unseen          bool // The label comes from the data, and not from the task config.
 }
 
 // Confusion counts the examples of one label that were predicted as another.
@@ -75,16 +74,6 @@ func (s *Split) Report(predictions []string) *Report {
 	return r
 }
 
-// Redact removes everything that quotes the data: the samples and the names of unseen labels.
-func (r *Report) Redact() {
-	r.Samples = nil
-	for i := range r.Classes {
-		if r.Classes[i].unseen {
-			r.Classes[i].Label = "(unseen label)"
-		}
-	}
-}
-
 func excerpt(text string) string {
 	if short := fmt.Sprintf("%.*s", sampleLength, text); len(short) < len(text) {
 		return short + "…"
@@ -124,7 +113,7 @@ func (s *Split) classReports(predictions []string) []ClassReport {
 			if _, ok := unseen[label]; !ok {
 				unseen[label] = len(list)
 				names = append(names, label)
-				list = append(list, ClassReport{unseen: true})
+				list = append(list, ClassReport{})
 			}
 			list[unseen[label]].Support++
 		}

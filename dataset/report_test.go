@@ -28,7 +28,7 @@ func TestReport(t *testing.T) {
 	s, err := splitWithLabels(t, false, `"a"`, `"a"`, `"a"`, `"a"`, `"b"`, `"b"`)
 	require.NoError(t, err)
 	r := s.Report([]string{"?", "b", "b", "a", "b", "b"})
-	want := []ClassReport{{"a", 100, 25, 40, 4, 1, 1, false}, {"b", 50, 100, 400.0 / 6, 2, 2, 4, false}}
+	want := []ClassReport{{"a", 100, 25, 40, 4, 1, 1}, {"b", 50, 100, 400.0 / 6, 2, 2, 4}}
 	assert.Equal(t, want, r.Classes)
 	assert.Equal(t, []Confusion{{"a", "b", 2}, {"a", "(no valid label)", 1}}, r.Confusions)
 

@@ -14,7 +14,6 @@ import (
 	"strings"
 
 	"github.com/dptune/dpt/dataset/internal/rows"
-	"github.com/dptune/dpt/internal/redact"
 	"github.com/dptune/dpt/internal/setting"
 	"github.com/dptune/dpt/internal/sysmem"
 )
@@ -207,7 +206,7 @@ func (r *splitReader) readFile(fsys fs.FS, name string, maxRow int) error {
 	file, err := fsys.Open(name)
 	if err != nil {
 		err = fmt.Errorf("cannot open the %s split of %s: %w", r.split, r.task.Name(), renamePath(err, shown))
-		return redact.Contents(shown, err)
+		return err
 	}
 	defer file.Close()
 
@@ -227,7 +226,7 @@ func (r *splitReader) readFile(fsys fs.FS, name string, maxRow int) error {
 	opt.Optional = slices.DeleteFunc(opt.Optional, func(name string) bool { return name == "" })
 	reader, err := rows.Open(file, file, name, opt)
 	if err != nil {
-		return redact.Contents(shown, setting.Errorf("%s: %w", shown, err))
+		return setting.Errorf("%s: %w", shown, err)
 	}
 
 	r.file = path.Base(name)
@@ -285,7 +284,7 @@ func (r *splitReader) readRows(reader rows.Reader, shown string) error {
 
 		if err != nil {
 			at := shown + next.At
-			return redact.Contents(at, setting.Errorf("%s: %w", at, err))
+			return setting.Errorf("%s: %w", at, err)
 		}
 	}
 	return nil
@@ -347,8 +346,8 @@ func (r *splitReader) checkMemory() error {
 	if need <= max(r.available-checkedSize, checkedSize) {
 		return nil
 	}
-	return redact.SafeError(fmt.Sprintf("the first %d examples need all of the %.2f GB of available memory; "+
-		"give the process more memory, or use a smaller split", r.examples, float64(r.available)/1e9))
+	return fmt.Errorf("the first %d examples need all of the %.2f GB of available memory; "+
+		"give the process more memory, or use a smaller split", r.examples, float64(r.available)/1e9)
 }
 
 // encode serializes an example for hashing. The result is valid until the next call.
@@ -378,7 +377,7 @@ func (r *splitReader) digest() [32]byte { return [32]byte(r.hash.Sum(nil)) }
 // complete checks that the split is not empty. shown is the display path of its first file.
 func (r *splitReader) complete(shown string) error {
 	if at := r.firstUnusable; at != "" && !r.usable {
-		return redact.Contents(at, fmt.Errorf("%s: %w; no row has one of these labels", at, r.unusable))
+		return fmt.Errorf("%s: %w; no row has one of these labels", at, r.unusable)
 	}
 	if r.examples == 0 {
 		return fmt.Errorf("%s has no examples, want at least one row", shown)

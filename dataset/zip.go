@@ -10,7 +10,6 @@ import (
 	"unicode/utf8"
 
 	"github.com/dptune/dpt/dataset/internal/rows"
-	"github.com/dptune/dpt/internal/redact"
 	"github.com/dptune/dpt/internal/sysmem"
 )
 
@@ -42,7 +41,7 @@ func openZip(fsys fs.FS, name string) (archive fs.FS, done func(), err error) {
 	shown := displayPath(fsys, name)
 	f, err := fsys.Open(name)
 	if err != nil {
-		return nil, nil, redact.Contents(shown, renamePath(err, shown))
+		return nil, nil, renamePath(err, shown)
 	}
 
 	at, size, err := rows.RandomAccess(f, f)
@@ -58,7 +57,7 @@ func openZip(fsys fs.FS, name string) (archive fs.FS, done func(), err error) {
 	}
 
 	_ = f.Close()
-	return nil, nil, redact.Contents(shown, fmt.Errorf("%s: invalid zip file: %w", shown, err))
+	return nil, nil, fmt.Errorf("%s: invalid zip file: %w", shown, err)
 }
 
 // checkNames rejects file names that are unsafe to print.

@@ -44,12 +44,11 @@ func TestSessionReadsToTheEndOfAClosedStream(t *testing.T) {
 		TotalSteps: 10,
 	}}
 
-	// The worker sends Hello, a heartbeat, Ready, a stall report and Incompatible.
-	const sends = 5
+	// The worker sends Hello, a heartbeat, Ready and a stall report.
+	const sends = 4
 	script := []*coordpb.CoordinatorMessage{
 		{Body: &coordpb.CoordinatorMessage_Welcome{Welcome: welcome}},
 		{Body: &coordpb.CoordinatorMessage_StallQuery{StallQuery: &coordpb.StallQuery{}}},
-		{Body: &coordpb.CoordinatorMessage_Welcome{Welcome: &coordpb.Welcome{JobId: "invalid", Queued: true}}},
 	}
 	finish := &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_Finish{Finish: &coordpb.Finish{}}}
 

@@ -51,8 +51,8 @@ func TestRoles(t *testing.T) {
 			_, err := coordpb.NewReplicasClient(conn).Add(ctx, &coordpb.AddReplica{})
 			return err
 		},
-		"list the jobs": func(_ *auth.Transport, conn *grpc.ClientConn) error {
-			_, err := coordpb.NewJobsClient(conn).List(ctx, &coordpb.ListJobs{})
+		"read the status": func(_ *auth.Transport, conn *grpc.ClientConn) error {
+			_, err := coordpb.NewJobServiceClient(conn).Status(ctx, &coordpb.GetStatus{})
 			return err
 		},
 		"work": func(_ *auth.Transport, conn *grpc.ClientConn) error {
@@ -84,10 +84,10 @@ func TestRoles(t *testing.T) {
 		does    string
 	}{
 		{[]auth.Role{auth.Worker}, "work"},
-		{[]auth.Role{auth.Replica}, "speak raft, list the jobs"},
-		{[]auth.Role{auth.User}, "list the jobs"},
-		{[]auth.Role{auth.Admin}, "add a replica, list the jobs"},
-		{nil, "list the jobs, work"},
+		{[]auth.Role{auth.Replica}, "speak raft, read the status"},
+		{[]auth.Role{auth.User}, "read the status"},
+		{[]auth.Role{auth.Admin}, "add a replica, read the status"},
+		{nil, "read the status, work"},
 	} {
 		conf := holder(test.granted...)
 		creds := conf.ClientCredentials("the coordinator", false)

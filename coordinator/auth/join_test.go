@@ -26,6 +26,7 @@ import (
 	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/net/certs"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/worker"
@@ -62,7 +63,7 @@ func startJoinableWith(
 
 	secure := auth.MustOpen(t, j.ca.Files, clock, &j.log)
 	cfg := coordinator.Config{
-		Queue: true, Listener: l, Out: t.TempDir(), Logger: j.log.Logger(), PresetToken: preset,
+		Settings: job.PaperSettings(), Listener: l, Out: t.TempDir(), Logger: j.log.Logger(), PresetToken: preset,
 		Authority: j.ca, Credentials: secure.WithAuthority(j.ca).ServerCredentials("workers"),
 	}
 	j.wg.Go(func() { _, _ = coordinator.Run(t.Context(), cfg) })
@@ -283,12 +284,12 @@ func TestTokenGrantsOnlyWorkerRole(t *testing.T) {
 		anonymous: codes.Unauthenticated, member: codes.PermissionDenied,
 	} {
 		_, createErr := coordpb.NewTokensClient(conn).Create(t.Context(), &coordpb.CreateToken{TtlSeconds: 1})
-		watch, watchErr := coordpb.NewJobsClient(conn).Watch(t.Context(), &coordpb.WatchJob{})
-		if watchErr == nil {
-			_, watchErr = watch.Recv()
+		files, filesErr := coordpb.NewJobServiceClient(conn).Files(t.Context(), &coordpb.ListFiles{})
+		if filesErr == nil {
+			_, filesErr = files.Recv()
 		}
 		assert.Equal(t, want, status.Code(createErr))
-		assert.Equal(t, want, status.Code(watchErr))
+		assert.Equal(t, want, status.Code(filesErr))
 	}
 }
 

@@ -1,6 +1,7 @@
 package auth
 
 import (
+	"crypto/hmac"
 	"crypto/rand"
 	"crypto/sha256"
 	"crypto/x509"
@@ -45,6 +46,19 @@ func newToken(ca *x509.Certificate) Token {
 	var id [4]byte
 	rand.Read(id[:])
 	return Token{ID: fmt.Sprintf("%x", id), secret: rand.Text(), pin: pinOf(ca)}
+}
+
+// DeriveToken returns a token that depends only on the CA's key and a label, by HMAC-SHA256. The label
+// need not be secret, so a command can repeat a token without storing it.
+func (a *Authority) DeriveToken(label string) Token {
+	key, _ := a.ca.Key.Bytes() // The key has been parsed.
+	mac := hmac.New(sha256.New, key)
+	mac.Write([]byte("dpt token v1 " + label))
+	sum := mac.Sum(nil)
+
+	const idBytes, secretDigits = 4, 26
+	secret := base32.StdEncoding.EncodeToString(sum[idBytes:])[:secretDigits]
+	return Token{ID: fmt.Sprintf("%x", sum[:idBytes]), secret: secret, pin: a.Pin()}
 }
 
 // Pin returns the hash of the public key that identifies this CA.

@@ -1,4 +1,4 @@
-// Package client submits, watches and downloads the jobs of a running coordinator.
+// Package client watches the job of a running coordinator, and downloads its outputs.
 //
 // A [Client] sends every request to the current raft leader. It follows redirects, relays through a
 // follower if the leader's address is unreachable, and retries during elections. It learns the
@@ -36,10 +36,9 @@ import (
 
 const (
 	defaultTimeout      = 15 * time.Second // A membership change can take as long as an election.
-	inspectTimeout      = 30 * time.Minute // The coordinator may read all of the training data.
 	defaultRetryTimeout = 3 * time.Second
 	maxRedirects        = 5
-	maxResponseBytes    = 64 << 20 // This fits thousands of jobs with their evaluations.
+	maxResponseBytes    = 64 << 20 // This fits a job with thousands of evaluations.
 	keepaliveInterval   = 10 * time.Second
 
 	// An outage is first logged after firstWarning, so that ordinary elections are not reported.
@@ -61,7 +60,7 @@ type Config struct {
 	// Token or Secret, if not nil, replaces Credentials. Secret takes precedence.
 	Token  *auth.Token
 	Secret *auth.Secret
-	// Timeout limits one unary request to one replica, except Inspect. The default is 15 seconds.
+	// Timeout limits one unary request to one replica. The default is 15 seconds.
 	Timeout time.Duration
 	// RetryTimeout is how long to retry while no leader is available. The default is 3 seconds.
 	RetryTimeout time.Duration
@@ -157,11 +156,11 @@ func (c *Client) routeTo(t dial.Target) route {
 // request performs RPCs on a connection to one replica. It is responsible for closing conn.
 type request func(ctx context.Context, conn *grpc.ClientConn) error
 
-// unary adapts call to a request that is limited by a timeout.
-func unary(timeout time.Duration, call func(context.Context, grpc.ClientConnInterface) error) request {
+// unary adapts call to a request that is limited by Config.Timeout.
+func (c *Client) unary(call func(context.Context, grpc.ClientConnInterface) error) request {
 	return func(ctx context.Context, conn *grpc.ClientConn) error {
 		defer conn.Close()
-		ctx, cancel := context.WithTimeout(ctx, timeout)
+		ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 		defer cancel()
 		return call(ctx, conn)
 	}

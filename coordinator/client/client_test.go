@@ -61,14 +61,13 @@ func TestRelaysThroughFollower(t *testing.T) {
 	_, err := coordpb.NewReplicasClient(c).Add(t.Context(), add)
 	require.NoError(t, err)
 	c = newClient(t, Config{Addrs: []string{other}, RetryTimeout: RetryForever})
-	list, err := c.List(t.Context(), false)
-	require.NoError(t, err, "list")
-	require.Equal(t, "a", list.Leader, "list")
-	require.Len(t, list.Jobs, 1, "list")
+	status, err := c.Status(t.Context())
+	require.NoError(t, err, "status")
+	require.Equal(t, "a", status.Leader, "status")
 
-	watched, err := CurrentState(t.Context(), coordpb.NewJobsClient(c), &coordpb.WatchJob{Job: list.Jobs[0].Id})
+	watched, err := CurrentState(t.Context(), coordpb.NewJobServiceClient(c), &coordpb.WatchJob{})
 	require.NoError(t, err, "watch")
-	assert.Equal(t, list.Jobs[0].Id, watched.GetJob().GetId(), "watch")
+	assert.NotNil(t, watched.GetJob(), "watch")
 
 	// Membership changes are not relayed.
 	c.cfg.RetryTimeout = time.Nanosecond
@@ -93,7 +92,7 @@ func newClient(t *testing.T, cfg Config) *Client {
 func TestUnreachableCoordinatorHasRemedy(t *testing.T) {
 	c, err := New(Config{Addrs: []string{"127.0.0.1:1"}, RetryTimeout: time.Millisecond})
 	if err == nil {
-		_, err = c.List(t.Context(), false)
+		_, err = c.Status(t.Context())
 	}
 	assert.ErrorContains(t, err, "check the address")
 }

@@ -11,27 +11,13 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/proto"
 
-	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/internal/net/dial"
 )
 
 // Invoke implements [grpc.ClientConnInterface].
 func (c *Client) Invoke(ctx context.Context, method string, args, reply any, opts ...grpc.CallOption) error {
-	timeout := c.cfg.Timeout
-	if method == coordpb.Jobs_Inspect_FullMethodName {
-		timeout = inspectTimeout
-	}
-
-	return c.do(ctx, unary(timeout, func(ctx context.Context, conn grpc.ClientConnInterface) error {
-		// The coordinator limits the size of a connection's first request. No job has an empty name,
-		// so the response to this one is small too.
-		if m, ok := args.(proto.Message); ok && proto.Size(m) > coordpb.MaxFirstRequest {
-			if _, err := coordpb.NewJobsClient(conn).List(ctx, &coordpb.ListJobs{Names: []string{""}}); err != nil {
-				return err
-			}
-		}
+	return c.do(ctx, c.unary(func(ctx context.Context, conn grpc.ClientConnInterface) error {
 		return conn.Invoke(ctx, method, args, reply, opts...)
 	}))
 }

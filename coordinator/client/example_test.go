@@ -1,6 +1,7 @@
 package client_test
 
 import (
+	"context"
 	"fmt"
 	"log"
 	"os"
@@ -11,7 +12,7 @@ import (
 	"github.com/dptune/dpt/coordinator/resolver"
 )
 
-// This example submits a job, waits for it and downloads its outputs.
+// This example waits for a job and downloads its outputs.
 func Example() {
 	dir, err := os.MkdirTemp("", "example")
 	if err != nil {
@@ -19,31 +20,24 @@ func Example() {
 	}
 	defer os.RemoveAll(dir)
 
-	// The coordinator would normally run elsewhere, as "dpt-coord --queue".
-	ctx, addr, secret, stop := startQueue(dir)
+	// The coordinator would normally run elsewhere, as "dpt-coord --stay".
+	request := resolver.Request{Task: "cb", PromptLength: 4, BatchSize: 2, Steps: 2, EvalEvery: new(int64(-1))}
+	addr, secret, stop := startCoordinator(filepath.Join(dir, "run"), request)
 	defer stop()
 
 	c, err := client.New(client.Config{Addrs: []string{addr}, Secret: secret, RetryTimeout: client.RetryForever})
 	if err != nil {
 		log.Fatal(err)
 	}
-	request := resolver.Request{Task: "cb", PromptLength: 4, BatchSize: 2, Steps: 2, EvalEvery: new(int64(-1))}
-	resolved, err := resolver.Load(ctx, request, nil)
+
+	ctx := context.Background()
+	j, err := c.Watch(ctx, &coordpb.WatchJob{}, nil)
 	if err != nil {
 		log.Fatal(err)
 	}
-
-	if _, err := c.Submit(ctx, "cb-1", resolved); err != nil {
+	if _, err := c.Fetch(ctx, filepath.Join(dir, "download"), nil); err != nil {
 		log.Fatal(err)
 	}
-
-	j, err := c.Watch(ctx, &coordpb.WatchJob{Job: "cb-1"}, nil)
-	if err != nil {
-		log.Fatal(err)
-	}
-	if _, err := c.Fetch(ctx, j.Id, filepath.Join(dir, "download"), nil); err != nil {
-		log.Fatal(err)
-	}
-	fmt.Println(j.Name, j.Status, "at step", j.Step)
-	// Output: cb-1 finished at step 2
+	fmt.Println(j.Status, "at step", j.Step)
+	// Output: finished at step 2
 }

@@ -40,11 +40,11 @@ const fetchAttempts = 20
 // may be nil.
 //
 // Of a job that has not ended, it downloads only the best adapter so far.
-func (c *Client) Fetch(ctx context.Context, name, dir string, onProgress func(FetchProgress)) (FetchProgress, error) {
+func (c *Client) Fetch(ctx context.Context, dir string, onProgress func(FetchProgress)) (FetchProgress, error) {
 	for attempt := 1; ; attempt++ {
 		// A running job may save a better adapter between the listing and the download. After a change of
 		// leader, the files are another replica's, whose timestamps differ.
-		p, err := c.fetch(ctx, name, dir, onProgress)
+		p, err := c.fetch(ctx, dir, onProgress)
 		if _, changed := errors.AsType[*download.ContentError](err); !changed {
 			return p, err
 		}
@@ -54,8 +54,8 @@ func (c *Client) Fetch(ctx context.Context, name, dir string, onProgress func(Fe
 	}
 }
 
-func (c *Client) fetch(ctx context.Context, name, dir string, onProgress func(FetchProgress)) (FetchProgress, error) {
-	files, err := c.listFiles(ctx, name)
+func (c *Client) fetch(ctx context.Context, dir string, onProgress func(FetchProgress)) (FetchProgress, error) {
+	files, err := c.listFiles(ctx)
 	if err != nil {
 		return FetchProgress{}, err
 	}
@@ -63,8 +63,8 @@ func (c *Client) fetch(ctx context.Context, name, dir string, onProgress func(Fe
 	isJobFile := func(file *coordpb.JobFile) bool { return file.Path == "job.json" }
 	p := FetchProgress{Files: len(files), Interim: !slices.ContainsFunc(files, isJobFile)}
 	if _, err := os.Stat(filepath.Join(dir, "job.json")); err == nil && p.Interim {
-		return p, fault.Permanent(fmt.Errorf("job %s is running, and the scores in %s would not describe its new "+
-			"adapter; wait until it ends, or fetch it to another directory", name, dir))
+		return p, fault.Permanent(fmt.Errorf("the job is running, and the scores in %s would not describe its new "+
+			"adapter; wait until it ends, or fetch it to another directory", dir))
 	}
 
 	fetched := owned.In(dir, "fetch")
@@ -102,7 +102,7 @@ func (c *Client) fetch(ctx context.Context, name, dir string, onProgress func(Fe
 		}}
 
 		want := download.File{Size: file.Size, Sum: file.Sha256}
-		if err := download.Fetch(ctx, path, want, c.fileSource(name, file), options); err != nil {
+		if err := download.Fetch(ctx, path, want, c.fileSource(file), options); err != nil {
 			return p, err
 		}
 		if err := fetched.Seal(file.Path); err != nil { // Another attempt would skip this file.
@@ -129,10 +129,10 @@ func missingFiles(dir string, files []*coordpb.JobFile) (paths []string, _ error
 	return paths, nil
 }
 
-func (c *Client) listFiles(ctx context.Context, name string) (files []*coordpb.JobFile, err error) {
+func (c *Client) listFiles(ctx context.Context) (files []*coordpb.JobFile, err error) {
 	err = c.do(ctx, func(ctx context.Context, conn *grpc.ClientConn) error {
 		defer conn.Close()
-		stream, err := coordpb.NewJobsClient(conn).Files(ctx, &coordpb.ListFiles{Job: name})
+		stream, err := coordpb.NewJobServiceClient(conn).Files(ctx, &coordpb.ListFiles{})
 		if err != nil {
 			return err
 		}
@@ -157,11 +157,11 @@ func (c *Client) listFiles(ctx context.Context, name string) (files []*coordpb.J
 	return files, err
 }
 
-func (c *Client) fileSource(name string, file *coordpb.JobFile) download.Source {
+func (c *Client) fileSource(file *coordpb.JobFile) download.Source {
 	return func(ctx context.Context, offset int64) (io.ReadCloser, error) {
 		ctx, cancel := context.WithCancel(ctx)
-		req := &coordpb.ReadJobFile{Job: name, Path: file.Path, Offset: offset}
-		stream, err := coordpb.NewJobsClient(c).ReadFile(ctx, req)
+		req := &coordpb.ReadJobFile{Path: file.Path, Offset: offset}
+		stream, err := coordpb.NewJobServiceClient(c).ReadFile(ctx, req)
 		if err != nil {
 			cancel()
 			return nil, err

@@ -1,7 +1,6 @@
 package client_test
 
 import (
-	"path/filepath"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -22,12 +21,6 @@ import (
 // its way through the log, the wire or the files.
 func TestCoordinatorAndDirectoryReportTheSame(t *testing.T) {
 	testutil.Watchdog(t)
-	dir := t.TempDir()
-	ctx, addr, secret, stop := startQueue(dir)
-	defer stop()
-	c, err := client.New(client.Config{Addrs: []string{addr}, Secret: secret, RetryTimeout: client.RetryForever})
-	require.NoError(t, err)
-
 	filled := new(coordpb.Job)
 	for name, request := range map[string]resolver.Request{
 		"probe":   {Method: "svd", Steps: 2, PromptLength: 2},
@@ -37,32 +30,30 @@ func TestCoordinatorAndDirectoryReportTheSame(t *testing.T) {
 		request.BatchSize = 2
 		request.MaxSourceLength = 16
 		request.MaxEvalSamples = 4
-		settings, err := resolver.Load(ctx, request, nil)
-		require.NoError(t, err, name)
-		_, err = c.Submit(ctx, name, settings)
+		dir := t.TempDir()
+		addr, secret, stop := startCoordinator(dir, request)
+		t.Cleanup(stop)
+		c, err := client.New(client.Config{Addrs: []string{addr}, Secret: secret, RetryTimeout: client.RetryForever})
 		require.NoError(t, err, name)
 
 		var steps []*coordpb.JobStep
 		onUpdate := func(u *coordpb.JobUpdate) { steps = append(steps, u.Steps...) }
-		_, err = c.Watch(ctx, &coordpb.WatchJob{Job: name, IntervalMs: 1}, onUpdate)
+		_, err = c.Watch(t.Context(), &coordpb.WatchJob{IntervalMs: 1}, onUpdate)
 		require.NoError(t, err, name)
 		require.NotEmpty(t, steps, name)
-		list, err := c.List(ctx, true, name)
+		status, err := c.Status(t.Context())
 		require.NoError(t, err, name)
-		live := list.Jobs[0]
-		live.Last = steps[len(steps)-1] // A list has it only while the job runs.
+		live := status.Job
+		live.Last = steps[len(steps)-1] // A status has it only while the job runs.
 
-		stored, err := outputs.ReadJob(filepath.Join(dir, name))
+		stored, err := outputs.ReadJob(dir)
 		require.NoError(t, err, name)
-		stored.Name = name // It is the name of the directory.
 		assert.Empty(t, cmp.Diff(live, stored, protocmp.Transform()), name)
 		proto.Merge(filled, stored)
 	}
 
-	onlyFromLeader := []protoreflect.Name{
-		"computed", "seconds_left", "seconds_since_step", "outcome", "extension_refused",
-	}
-	assert.ElementsMatch(t, onlyFromLeader, unsetFields(filled))
+	neverStored := []protoreflect.Name{"name", "computed", "seconds_left", "seconds_since_step", "outcome"}
+	assert.ElementsMatch(t, neverStored, unsetFields(filled))
 	assert.Empty(t, unsetFields(filled.Last))
 
 	evaluation := new(coordpb.JobEvaluation)

@@ -17,7 +17,7 @@ import (
 // Watcher resumes a job's update stream after interruptions. It is not safe for concurrent use.
 // Most callers should use [Client.Watch].
 type Watcher struct {
-	// Request selects the job. Its cursors advance as updates arrive.
+	// Request is sent for each stream. Its cursors advance as updates arrive.
 	Request coordpb.WatchJob
 	// OnUpdate is required. It receives each step, evaluation and event at most once, and an empty
 	// update every second so that displays can refresh. Every state of a started job has its spec.
@@ -29,7 +29,7 @@ type Watcher struct {
 
 // Watch returns nil once the job has ended and its files are written. Call it again to resume after
 // a transient error.
-func (w *Watcher) Watch(ctx context.Context, jobs coordpb.JobsClient) error {
+func (w *Watcher) Watch(ctx context.Context, jobs coordpb.JobServiceClient) error {
 	for {
 		if again, err := w.watchStream(ctx, jobs); !again {
 			return err
@@ -37,9 +37,9 @@ func (w *Watcher) Watch(ctx context.Context, jobs coordpb.JobsClient) error {
 	}
 }
 
-// watchStream consumes one stream. It returns again if a different job is now running, whose first
-// steps the cursor skipped.
-func (w *Watcher) watchStream(ctx context.Context, jobs coordpb.JobsClient) (again bool, err error) {
+// watchStream consumes one stream. It returns again if the job has been resumed or replaced, whose
+// first steps the cursor skipped.
+func (w *Watcher) watchStream(ctx context.Context, jobs coordpb.JobServiceClient) (again bool, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	stream, err := jobs.Watch(ctx, &w.Request)
 	if err != nil {
@@ -134,7 +134,7 @@ func (w *Watcher) watchStream(ctx context.Context, jobs coordpb.JobsClient) (aga
 func (w *Watcher) Job() *coordpb.Job { return w.job }
 
 // Follow retries Watch until the job ends, the in-process coordinator stops, or ctx is done.
-func (w *Watcher) Follow(ctx context.Context, jobs coordpb.JobsClient) {
+func (w *Watcher) Follow(ctx context.Context, jobs coordpb.JobServiceClient) {
 	for {
 		err := w.Watch(ctx, jobs)
 		if err == nil || status.Code(err) == codes.Canceled || ctx.Err() != nil {
@@ -146,9 +146,9 @@ func (w *Watcher) Follow(ctx context.Context, jobs coordpb.JobsClient) {
 	}
 }
 
-// CurrentState returns a job's first update, which holds its full state. It is empty if there is no
-// job.
-func CurrentState(ctx context.Context, jobs coordpb.JobsClient, req *coordpb.WatchJob) (*coordpb.JobUpdate, error) {
+// CurrentState returns the job's first update, which holds its full state. It has no job before that
+// has started.
+func CurrentState(ctx context.Context, jobs coordpb.JobServiceClient, req *coordpb.WatchJob) (*coordpb.JobUpdate, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	stream, err := jobs.Watch(ctx, req)

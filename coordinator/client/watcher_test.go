@@ -23,7 +23,7 @@ func running() *coordpb.JobUpdate {
 
 // brokenStreams serves scripted streams, all but the last of which end in an error.
 type brokenStreams struct {
-	coordpb.JobsClient
+	coordpb.JobServiceClient
 	streams [][]*coordpb.JobUpdate
 	cursors []int64 // cursors records each request's AfterStep.
 }
@@ -95,7 +95,7 @@ func TestWatcherKeepsTheSpecOfItsJob(t *testing.T) {
 }
 
 // silentJobs serves streams that block until they are canceled.
-type silentJobs struct{ coordpb.JobsClient }
+type silentJobs struct{ coordpb.JobServiceClient }
 
 type silentStream struct {
 	grpc.ClientStream

@@ -91,7 +91,6 @@ type WorkerMessage struct {
 	//	*WorkerMessage_Progress
 	//	*WorkerMessage_Suspended
 	//	*WorkerMessage_ProbeResult
-	//	*WorkerMessage_Incompatible
 	//	*WorkerMessage_StallReport
 	//	*WorkerMessage_LinkReport
 	Body          isWorkerMessage_Body `protobuf_oneof:"body"`
@@ -226,15 +225,6 @@ func (x *WorkerMessage) GetProbeResult() *ProbeResult {
 	return nil
 }
 
-func (x *WorkerMessage) GetIncompatible() *Incompatible {
-	if x != nil {
-		if x, ok := x.Body.(*WorkerMessage_Incompatible); ok {
-			return x.Incompatible
-		}
-	}
-	return nil
-}
-
 func (x *WorkerMessage) GetStallReport() *StallReport {
 	if x != nil {
 		if x, ok := x.Body.(*WorkerMessage_StallReport); ok {
@@ -297,10 +287,6 @@ type WorkerMessage_ProbeResult struct {
 	ProbeResult *ProbeResult `protobuf:"bytes,10,opt,name=probe_result,json=probeResult,proto3,oneof"`
 }
 
-type WorkerMessage_Incompatible struct {
-	Incompatible *Incompatible `protobuf:"bytes,11,opt,name=incompatible,proto3,oneof"`
-}
-
 type WorkerMessage_StallReport struct {
 	StallReport *StallReport `protobuf:"bytes,12,opt,name=stall_report,json=stallReport,proto3,oneof"`
 }
@@ -328,8 +314,6 @@ func (*WorkerMessage_Progress) isWorkerMessage_Body() {}
 func (*WorkerMessage_Suspended) isWorkerMessage_Body() {}
 
 func (*WorkerMessage_ProbeResult) isWorkerMessage_Body() {}
-
-func (*WorkerMessage_Incompatible) isWorkerMessage_Body() {}
 
 func (*WorkerMessage_StallReport) isWorkerMessage_Body() {}
 
@@ -714,7 +698,6 @@ type Welcome struct {
 	StepTimeoutMs       int64                  `protobuf:"varint,7,opt,name=step_timeout_ms,json=stepTimeoutMs,proto3" json:"step_timeout_ms,omitempty"`                   // A last-resort timeout for one all-reduce.
 	// Either side disconnects after this long without a message. The default is five intervals.
 	HeartbeatTimeoutMs int64 `protobuf:"varint,8,opt,name=heartbeat_timeout_ms,json=heartbeatTimeoutMs,proto3" json:"heartbeat_timeout_ms,omitempty"`
-	Queued             bool  `protobuf:"varint,9,opt,name=queued,proto3" json:"queued,omitempty"` // In queue mode, a worker that cannot run the job sends Incompatible.
 	// The job's numerics class, once a generation has fixed it. An automatic dtype follows it.
 	Numerics      string `protobuf:"bytes,10,opt,name=numerics,proto3" json:"numerics,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -807,13 +790,6 @@ func (x *Welcome) GetHeartbeatTimeoutMs() int64 {
 	return 0
 }
 
-func (x *Welcome) GetQueued() bool {
-	if x != nil {
-		return x.Queued
-	}
-	return false
-}
-
 func (x *Welcome) GetNumerics() string {
 	if x != nil {
 		return x.Numerics
@@ -821,72 +797,19 @@ func (x *Welcome) GetNumerics() string {
 	return ""
 }
 
-// Incompatible declines a queued job. The worker stays connected for the next one.
-type Incompatible struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	JobId         string                 `protobuf:"bytes,1,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
-	Error         string                 `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"` // The reason, such as a missing model.
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Incompatible) Reset() {
-	*x = Incompatible{}
-	mi := &file_coord_proto_msgTypes[4]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Incompatible) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Incompatible) ProtoMessage() {}
-
-func (x *Incompatible) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[4]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Incompatible.ProtoReflect.Descriptor instead.
-func (*Incompatible) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{4}
-}
-
-func (x *Incompatible) GetJobId() string {
-	if x != nil {
-		return x.JobId
-	}
-	return ""
-}
-
-func (x *Incompatible) GetError() string {
-	if x != nil {
-		return x.Error
-	}
-	return ""
-}
-
-// Idle reports that no job is running. The worker keeps its model loaded and waits for a Welcome.
+// Idle reports that the coordinator is still loading its job. The worker waits for a Welcome.
 type Idle struct {
 	state               protoimpl.MessageState `protogen:"open.v1"`
 	HeartbeatIntervalMs int64                  `protobuf:"varint,1,opt,name=heartbeat_interval_ms,json=heartbeatIntervalMs,proto3" json:"heartbeat_interval_ms,omitempty"`
 	HeartbeatTimeoutMs  int64                  `protobuf:"varint,2,opt,name=heartbeat_timeout_ms,json=heartbeatTimeoutMs,proto3" json:"heartbeat_timeout_ms,omitempty"`
-	Loading             string                 `protobuf:"bytes,3,opt,name=loading,proto3" json:"loading,omitempty"` // The progress of the job that is being loaded, if any.
+	Loading             string                 `protobuf:"bytes,3,opt,name=loading,proto3" json:"loading,omitempty"` // The progress of that load.
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
 
 func (x *Idle) Reset() {
 	*x = Idle{}
-	mi := &file_coord_proto_msgTypes[5]
+	mi := &file_coord_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -898,7 +821,7 @@ func (x *Idle) String() string {
 func (*Idle) ProtoMessage() {}
 
 func (x *Idle) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[5]
+	mi := &file_coord_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -911,7 +834,7 @@ func (x *Idle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Idle.ProtoReflect.Descriptor instead.
 func (*Idle) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{5}
+	return file_coord_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Idle) GetHeartbeatIntervalMs() int64 {
@@ -952,7 +875,7 @@ type TrainSpec struct {
 
 func (x *TrainSpec) Reset() {
 	*x = TrainSpec{}
-	mi := &file_coord_proto_msgTypes[6]
+	mi := &file_coord_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -964,7 +887,7 @@ func (x *TrainSpec) String() string {
 func (*TrainSpec) ProtoMessage() {}
 
 func (x *TrainSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[6]
+	mi := &file_coord_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -977,7 +900,7 @@ func (x *TrainSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrainSpec.ProtoReflect.Descriptor instead.
 func (*TrainSpec) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{6}
+	return file_coord_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *TrainSpec) GetWarmupSteps() int64 {
@@ -1022,7 +945,6 @@ type Ready struct {
 	ModelName   string                 `protobuf:"bytes,2,opt,name=model_name,json=modelName,proto3" json:"model_name,omitempty"` // The model's path on the worker.
 	Engine      string                 `protobuf:"bytes,3,opt,name=engine,proto3" json:"engine,omitempty"`
 	Numerics    string                 `protobuf:"bytes,4,opt,name=numerics,proto3" json:"numerics,omitempty"` // The numerics class: engine, dtype and instruction set.
-	JobId       string                 `protobuf:"bytes,5,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
 	// Contributions to uncommitted steps that the worker cached under the previous leader.
 	Cached           []*CachedContribution `protobuf:"bytes,9,rep,name=cached,proto3" json:"cached,omitempty"`
 	CachedEvaluation *CachedEvaluation     `protobuf:"bytes,10,opt,name=cached_evaluation,json=cachedEvaluation,proto3" json:"cached_evaluation,omitempty"` // The latest evaluation, which may be unfinished.
@@ -1032,7 +954,7 @@ type Ready struct {
 
 func (x *Ready) Reset() {
 	*x = Ready{}
-	mi := &file_coord_proto_msgTypes[7]
+	mi := &file_coord_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1044,7 +966,7 @@ func (x *Ready) String() string {
 func (*Ready) ProtoMessage() {}
 
 func (x *Ready) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[7]
+	mi := &file_coord_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1057,7 +979,7 @@ func (x *Ready) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ready.ProtoReflect.Descriptor instead.
 func (*Ready) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{7}
+	return file_coord_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Ready) GetModelDigest() []byte {
@@ -1084,13 +1006,6 @@ func (x *Ready) GetEngine() string {
 func (x *Ready) GetNumerics() string {
 	if x != nil {
 		return x.Numerics
-	}
-	return ""
-}
-
-func (x *Ready) GetJobId() string {
-	if x != nil {
-		return x.JobId
 	}
 	return ""
 }
@@ -1122,7 +1037,7 @@ type CachedEvaluation struct {
 
 func (x *CachedEvaluation) Reset() {
 	*x = CachedEvaluation{}
-	mi := &file_coord_proto_msgTypes[8]
+	mi := &file_coord_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1134,7 +1049,7 @@ func (x *CachedEvaluation) String() string {
 func (*CachedEvaluation) ProtoMessage() {}
 
 func (x *CachedEvaluation) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[8]
+	mi := &file_coord_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1147,7 +1062,7 @@ func (x *CachedEvaluation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CachedEvaluation.ProtoReflect.Descriptor instead.
 func (*CachedEvaluation) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{8}
+	return file_coord_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *CachedEvaluation) GetStep() int64 {
@@ -1190,7 +1105,7 @@ type CachedContribution struct {
 
 func (x *CachedContribution) Reset() {
 	*x = CachedContribution{}
-	mi := &file_coord_proto_msgTypes[9]
+	mi := &file_coord_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1202,7 +1117,7 @@ func (x *CachedContribution) String() string {
 func (*CachedContribution) ProtoMessage() {}
 
 func (x *CachedContribution) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[9]
+	mi := &file_coord_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1215,7 +1130,7 @@ func (x *CachedContribution) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CachedContribution.ProtoReflect.Descriptor instead.
 func (*CachedContribution) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{9}
+	return file_coord_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *CachedContribution) GetStep() int64 {
@@ -1249,7 +1164,7 @@ type Probe struct {
 
 func (x *Probe) Reset() {
 	*x = Probe{}
-	mi := &file_coord_proto_msgTypes[10]
+	mi := &file_coord_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1261,7 +1176,7 @@ func (x *Probe) String() string {
 func (*Probe) ProtoMessage() {}
 
 func (x *Probe) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[10]
+	mi := &file_coord_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1274,7 +1189,7 @@ func (x *Probe) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Probe.ProtoReflect.Descriptor instead.
 func (*Probe) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{10}
+	return file_coord_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Probe) GetMember() *Member {
@@ -1295,7 +1210,7 @@ type ProbeResult struct {
 
 func (x *ProbeResult) Reset() {
 	*x = ProbeResult{}
-	mi := &file_coord_proto_msgTypes[11]
+	mi := &file_coord_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1307,7 +1222,7 @@ func (x *ProbeResult) String() string {
 func (*ProbeResult) ProtoMessage() {}
 
 func (x *ProbeResult) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[11]
+	mi := &file_coord_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1320,7 +1235,7 @@ func (x *ProbeResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProbeResult.ProtoReflect.Descriptor instead.
 func (*ProbeResult) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{11}
+	return file_coord_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ProbeResult) GetWorkerId() string {
@@ -1347,7 +1262,7 @@ type MeasureLink struct {
 
 func (x *MeasureLink) Reset() {
 	*x = MeasureLink{}
-	mi := &file_coord_proto_msgTypes[12]
+	mi := &file_coord_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1359,7 +1274,7 @@ func (x *MeasureLink) String() string {
 func (*MeasureLink) ProtoMessage() {}
 
 func (x *MeasureLink) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[12]
+	mi := &file_coord_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1372,7 +1287,7 @@ func (x *MeasureLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MeasureLink.ProtoReflect.Descriptor instead.
 func (*MeasureLink) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{12}
+	return file_coord_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *MeasureLink) GetPeer() *Member {
@@ -1396,7 +1311,7 @@ type LinkReport struct {
 
 func (x *LinkReport) Reset() {
 	*x = LinkReport{}
-	mi := &file_coord_proto_msgTypes[13]
+	mi := &file_coord_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1408,7 +1323,7 @@ func (x *LinkReport) String() string {
 func (*LinkReport) ProtoMessage() {}
 
 func (x *LinkReport) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[13]
+	mi := &file_coord_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1421,7 +1336,7 @@ func (x *LinkReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkReport.ProtoReflect.Descriptor instead.
 func (*LinkReport) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{13}
+	return file_coord_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *LinkReport) GetPeerId() string {
@@ -1469,7 +1384,7 @@ type TunnelRequest struct {
 
 func (x *TunnelRequest) Reset() {
 	*x = TunnelRequest{}
-	mi := &file_coord_proto_msgTypes[14]
+	mi := &file_coord_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1481,7 +1396,7 @@ func (x *TunnelRequest) String() string {
 func (*TunnelRequest) ProtoMessage() {}
 
 func (x *TunnelRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[14]
+	mi := &file_coord_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1494,7 +1409,7 @@ func (x *TunnelRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TunnelRequest.ProtoReflect.Descriptor instead.
 func (*TunnelRequest) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{14}
+	return file_coord_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *TunnelRequest) GetTicket() string {
@@ -1517,7 +1432,7 @@ type TunnelFrame struct {
 
 func (x *TunnelFrame) Reset() {
 	*x = TunnelFrame{}
-	mi := &file_coord_proto_msgTypes[15]
+	mi := &file_coord_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1529,7 +1444,7 @@ func (x *TunnelFrame) String() string {
 func (*TunnelFrame) ProtoMessage() {}
 
 func (x *TunnelFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[15]
+	mi := &file_coord_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1542,7 +1457,7 @@ func (x *TunnelFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TunnelFrame.ProtoReflect.Descriptor instead.
 func (*TunnelFrame) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{15}
+	return file_coord_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *TunnelFrame) GetWorkerId() string {
@@ -1583,7 +1498,7 @@ type Notice struct {
 
 func (x *Notice) Reset() {
 	*x = Notice{}
-	mi := &file_coord_proto_msgTypes[16]
+	mi := &file_coord_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1595,7 +1510,7 @@ func (x *Notice) String() string {
 func (*Notice) ProtoMessage() {}
 
 func (x *Notice) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[16]
+	mi := &file_coord_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1608,7 +1523,7 @@ func (x *Notice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Notice.ProtoReflect.Descriptor instead.
 func (*Notice) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{16}
+	return file_coord_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Notice) GetText() string {
@@ -1630,7 +1545,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_coord_proto_msgTypes[17]
+	mi := &file_coord_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1642,7 +1557,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[17]
+	mi := &file_coord_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1655,7 +1570,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{17}
+	return file_coord_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Member) GetId() string {
@@ -1696,7 +1611,7 @@ type EndGeneration struct {
 
 func (x *EndGeneration) Reset() {
 	*x = EndGeneration{}
-	mi := &file_coord_proto_msgTypes[18]
+	mi := &file_coord_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1708,7 +1623,7 @@ func (x *EndGeneration) String() string {
 func (*EndGeneration) ProtoMessage() {}
 
 func (x *EndGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[18]
+	mi := &file_coord_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1721,7 +1636,7 @@ func (x *EndGeneration) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndGeneration.ProtoReflect.Descriptor instead.
 func (*EndGeneration) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{18}
+	return file_coord_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *EndGeneration) GetGeneration() uint64 {
@@ -1751,7 +1666,7 @@ type StartGeneration struct {
 
 func (x *StartGeneration) Reset() {
 	*x = StartGeneration{}
-	mi := &file_coord_proto_msgTypes[19]
+	mi := &file_coord_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1763,7 +1678,7 @@ func (x *StartGeneration) String() string {
 func (*StartGeneration) ProtoMessage() {}
 
 func (x *StartGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[19]
+	mi := &file_coord_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1776,7 +1691,7 @@ func (x *StartGeneration) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartGeneration.ProtoReflect.Descriptor instead.
 func (*StartGeneration) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{19}
+	return file_coord_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *StartGeneration) GetGeneration() uint64 {
@@ -1854,7 +1769,7 @@ type Example struct {
 
 func (x *Example) Reset() {
 	*x = Example{}
-	mi := &file_coord_proto_msgTypes[20]
+	mi := &file_coord_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1866,7 +1781,7 @@ func (x *Example) String() string {
 func (*Example) ProtoMessage() {}
 
 func (x *Example) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[20]
+	mi := &file_coord_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1879,7 +1794,7 @@ func (x *Example) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Example.ProtoReflect.Descriptor instead.
 func (*Example) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{20}
+	return file_coord_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Example) GetId() string {
@@ -1920,7 +1835,7 @@ type Choice struct {
 
 func (x *Choice) Reset() {
 	*x = Choice{}
-	mi := &file_coord_proto_msgTypes[21]
+	mi := &file_coord_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1932,7 +1847,7 @@ func (x *Choice) String() string {
 func (*Choice) ProtoMessage() {}
 
 func (x *Choice) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[21]
+	mi := &file_coord_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1945,7 +1860,7 @@ func (x *Choice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Choice.ProtoReflect.Descriptor instead.
 func (*Choice) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{21}
+	return file_coord_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Choice) GetTokens() []int32 {
@@ -1965,7 +1880,7 @@ type MicroBatch struct {
 
 func (x *MicroBatch) Reset() {
 	*x = MicroBatch{}
-	mi := &file_coord_proto_msgTypes[22]
+	mi := &file_coord_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1977,7 +1892,7 @@ func (x *MicroBatch) String() string {
 func (*MicroBatch) ProtoMessage() {}
 
 func (x *MicroBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[22]
+	mi := &file_coord_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1990,7 +1905,7 @@ func (x *MicroBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MicroBatch.ProtoReflect.Descriptor instead.
 func (*MicroBatch) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{22}
+	return file_coord_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *MicroBatch) GetIndex() int32 {
@@ -2027,7 +1942,7 @@ type Plan struct {
 
 func (x *Plan) Reset() {
 	*x = Plan{}
-	mi := &file_coord_proto_msgTypes[23]
+	mi := &file_coord_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2039,7 +1954,7 @@ func (x *Plan) String() string {
 func (*Plan) ProtoMessage() {}
 
 func (x *Plan) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[23]
+	mi := &file_coord_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2052,7 +1967,7 @@ func (x *Plan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Plan.ProtoReflect.Descriptor instead.
 func (*Plan) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{23}
+	return file_coord_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Plan) GetGeneration() uint64 {
@@ -2148,7 +2063,7 @@ type Report struct {
 
 func (x *Report) Reset() {
 	*x = Report{}
-	mi := &file_coord_proto_msgTypes[24]
+	mi := &file_coord_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2160,7 +2075,7 @@ func (x *Report) String() string {
 func (*Report) ProtoMessage() {}
 
 func (x *Report) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[24]
+	mi := &file_coord_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2173,7 +2088,7 @@ func (x *Report) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Report.ProtoReflect.Descriptor instead.
 func (*Report) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{24}
+	return file_coord_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Report) GetGeneration() uint64 {
@@ -2291,7 +2206,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_coord_proto_msgTypes[25]
+	mi := &file_coord_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2303,7 +2218,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[25]
+	mi := &file_coord_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2316,7 +2231,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{25}
+	return file_coord_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Progress) GetGeneration() uint64 {
@@ -2365,7 +2280,7 @@ type StallQuery struct {
 
 func (x *StallQuery) Reset() {
 	*x = StallQuery{}
-	mi := &file_coord_proto_msgTypes[26]
+	mi := &file_coord_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2377,7 +2292,7 @@ func (x *StallQuery) String() string {
 func (*StallQuery) ProtoMessage() {}
 
 func (x *StallQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[26]
+	mi := &file_coord_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2390,7 +2305,7 @@ func (x *StallQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StallQuery.ProtoReflect.Descriptor instead.
 func (*StallQuery) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{26}
+	return file_coord_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *StallQuery) GetGeneration() uint64 {
@@ -2422,7 +2337,7 @@ type StallReport struct {
 
 func (x *StallReport) Reset() {
 	*x = StallReport{}
-	mi := &file_coord_proto_msgTypes[27]
+	mi := &file_coord_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2434,7 +2349,7 @@ func (x *StallReport) String() string {
 func (*StallReport) ProtoMessage() {}
 
 func (x *StallReport) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[27]
+	mi := &file_coord_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2447,7 +2362,7 @@ func (x *StallReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StallReport.ProtoReflect.Descriptor instead.
 func (*StallReport) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{27}
+	return file_coord_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *StallReport) GetGeneration() uint64 {
@@ -2503,7 +2418,7 @@ type Suspend struct {
 
 func (x *Suspend) Reset() {
 	*x = Suspend{}
-	mi := &file_coord_proto_msgTypes[28]
+	mi := &file_coord_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2515,7 +2430,7 @@ func (x *Suspend) String() string {
 func (*Suspend) ProtoMessage() {}
 
 func (x *Suspend) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[28]
+	mi := &file_coord_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2528,7 +2443,7 @@ func (x *Suspend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Suspend.ProtoReflect.Descriptor instead.
 func (*Suspend) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{28}
+	return file_coord_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Suspend) GetGeneration() uint64 {
@@ -2550,7 +2465,7 @@ type Suspended struct {
 
 func (x *Suspended) Reset() {
 	*x = Suspended{}
-	mi := &file_coord_proto_msgTypes[29]
+	mi := &file_coord_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2562,7 +2477,7 @@ func (x *Suspended) String() string {
 func (*Suspended) ProtoMessage() {}
 
 func (x *Suspended) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[29]
+	mi := &file_coord_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2575,7 +2490,7 @@ func (x *Suspended) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Suspended.ProtoReflect.Descriptor instead.
 func (*Suspended) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{29}
+	return file_coord_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Suspended) GetGeneration() uint64 {
@@ -2616,7 +2531,7 @@ type Evaluate struct {
 
 func (x *Evaluate) Reset() {
 	*x = Evaluate{}
-	mi := &file_coord_proto_msgTypes[30]
+	mi := &file_coord_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2628,7 +2543,7 @@ func (x *Evaluate) String() string {
 func (*Evaluate) ProtoMessage() {}
 
 func (x *Evaluate) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[30]
+	mi := &file_coord_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2641,7 +2556,7 @@ func (x *Evaluate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Evaluate.ProtoReflect.Descriptor instead.
 func (*Evaluate) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{30}
+	return file_coord_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Evaluate) GetGeneration() uint64 {
@@ -2707,7 +2622,7 @@ type EvaluationReport struct {
 
 func (x *EvaluationReport) Reset() {
 	*x = EvaluationReport{}
-	mi := &file_coord_proto_msgTypes[31]
+	mi := &file_coord_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2719,7 +2634,7 @@ func (x *EvaluationReport) String() string {
 func (*EvaluationReport) ProtoMessage() {}
 
 func (x *EvaluationReport) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[31]
+	mi := &file_coord_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2732,7 +2647,7 @@ func (x *EvaluationReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EvaluationReport.ProtoReflect.Descriptor instead.
 func (*EvaluationReport) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{31}
+	return file_coord_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *EvaluationReport) GetGeneration() uint64 {
@@ -2788,7 +2703,7 @@ type Output struct {
 
 func (x *Output) Reset() {
 	*x = Output{}
-	mi := &file_coord_proto_msgTypes[32]
+	mi := &file_coord_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2800,7 +2715,7 @@ func (x *Output) String() string {
 func (*Output) ProtoMessage() {}
 
 func (x *Output) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[32]
+	mi := &file_coord_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2813,7 +2728,7 @@ func (x *Output) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Output.ProtoReflect.Descriptor instead.
 func (*Output) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{32}
+	return file_coord_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Output) GetTokens() []int32 {
@@ -2855,7 +2770,7 @@ type Failure struct {
 
 func (x *Failure) Reset() {
 	*x = Failure{}
-	mi := &file_coord_proto_msgTypes[33]
+	mi := &file_coord_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2867,7 +2782,7 @@ func (x *Failure) String() string {
 func (*Failure) ProtoMessage() {}
 
 func (x *Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[33]
+	mi := &file_coord_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2880,7 +2795,7 @@ func (x *Failure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Failure.ProtoReflect.Descriptor instead.
 func (*Failure) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{33}
+	return file_coord_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Failure) GetGeneration() uint64 {
@@ -2952,7 +2867,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_coord_proto_msgTypes[34]
+	mi := &file_coord_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2964,7 +2879,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[34]
+	mi := &file_coord_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2977,7 +2892,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{34}
+	return file_coord_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Heartbeat) GetMemory() int64 {
@@ -3012,7 +2927,7 @@ type Redirect struct {
 
 func (x *Redirect) Reset() {
 	*x = Redirect{}
-	mi := &file_coord_proto_msgTypes[35]
+	mi := &file_coord_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3024,7 +2939,7 @@ func (x *Redirect) String() string {
 func (*Redirect) ProtoMessage() {}
 
 func (x *Redirect) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[35]
+	mi := &file_coord_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3037,7 +2952,7 @@ func (x *Redirect) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Redirect.ProtoReflect.Descriptor instead.
 func (*Redirect) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{35}
+	return file_coord_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Redirect) GetLeader() string {
@@ -3067,7 +2982,7 @@ type Endpoints struct {
 
 func (x *Endpoints) Reset() {
 	*x = Endpoints{}
-	mi := &file_coord_proto_msgTypes[36]
+	mi := &file_coord_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3079,7 +2994,7 @@ func (x *Endpoints) String() string {
 func (*Endpoints) ProtoMessage() {}
 
 func (x *Endpoints) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[36]
+	mi := &file_coord_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3092,7 +3007,7 @@ func (x *Endpoints) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Endpoints.ProtoReflect.Descriptor instead.
 func (*Endpoints) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{36}
+	return file_coord_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Endpoints) GetCluster() string {
@@ -3125,7 +3040,7 @@ type Leave struct {
 
 func (x *Leave) Reset() {
 	*x = Leave{}
-	mi := &file_coord_proto_msgTypes[37]
+	mi := &file_coord_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3137,7 +3052,7 @@ func (x *Leave) String() string {
 func (*Leave) ProtoMessage() {}
 
 func (x *Leave) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[37]
+	mi := &file_coord_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3150,10 +3065,10 @@ func (x *Leave) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leave.ProtoReflect.Descriptor instead.
 func (*Leave) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{37}
+	return file_coord_proto_rawDescGZIP(), []int{36}
 }
 
-// Finish ends the session: the job has ended, and the worker exits with status 0.
+// Finish ends the session: the job has finished.
 type Finish struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Steps         int64                  `protobuf:"varint,1,opt,name=steps,proto3" json:"steps,omitempty"` // Committed.
@@ -3163,7 +3078,7 @@ type Finish struct {
 
 func (x *Finish) Reset() {
 	*x = Finish{}
-	mi := &file_coord_proto_msgTypes[38]
+	mi := &file_coord_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3175,7 +3090,7 @@ func (x *Finish) String() string {
 func (*Finish) ProtoMessage() {}
 
 func (x *Finish) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[38]
+	mi := &file_coord_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3188,7 +3103,7 @@ func (x *Finish) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finish.ProtoReflect.Descriptor instead.
 func (*Finish) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{38}
+	return file_coord_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Finish) GetSteps() int64 {
@@ -3202,7 +3117,7 @@ var File_coord_proto protoreflect.FileDescriptor
 
 const file_coord_proto_rawDesc = "" +
 	"\n" +
-	"\vcoord.proto\x12\fdpt.coord.v1\"\xea\x05\n" +
+	"\vcoord.proto\x12\fdpt.coord.v1\"\xa8\x05\n" +
 	"\rWorkerMessage\x12+\n" +
 	"\x05hello\x18\x01 \x01(\v2\x13.dpt.coord.v1.HelloH\x00R\x05hello\x12+\n" +
 	"\x05ready\x18\x02 \x01(\v2\x13.dpt.coord.v1.ReadyH\x00R\x05ready\x12.\n" +
@@ -3216,8 +3131,7 @@ const file_coord_proto_rawDesc = "" +
 	"\bprogress\x18\b \x01(\v2\x16.dpt.coord.v1.ProgressH\x00R\bprogress\x127\n" +
 	"\tsuspended\x18\t \x01(\v2\x17.dpt.coord.v1.SuspendedH\x00R\tsuspended\x12>\n" +
 	"\fprobe_result\x18\n" +
-	" \x01(\v2\x19.dpt.coord.v1.ProbeResultH\x00R\vprobeResult\x12@\n" +
-	"\fincompatible\x18\v \x01(\v2\x1a.dpt.coord.v1.IncompatibleH\x00R\fincompatible\x12>\n" +
+	" \x01(\v2\x19.dpt.coord.v1.ProbeResultH\x00R\vprobeResult\x12>\n" +
 	"\fstall_report\x18\f \x01(\v2\x19.dpt.coord.v1.StallReportH\x00R\vstallReport\x12;\n" +
 	"\vlink_report\x18\r \x01(\v2\x18.dpt.coord.v1.LinkReportH\x00R\n" +
 	"linkReportB\x06\n" +
@@ -3246,7 +3160,7 @@ const file_coord_proto_rawDesc = "" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\x1b\n" +
 	"\tworker_id\x18\x03 \x01(\tR\bworkerId\x12\x12\n" +
 	"\x04addr\x18\x04 \x01(\tR\x04addr\x12\x12\n" +
-	"\x04host\x18\x05 \x01(\tR\x04host\"\xed\x02\n" +
+	"\x04host\x18\x05 \x01(\tR\x04host\"\xd5\x02\n" +
 	"\aWelcome\x12\x15\n" +
 	"\x06job_id\x18\x01 \x01(\tR\x05jobId\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\x1d\n" +
@@ -3256,13 +3170,9 @@ const file_coord_proto_rawDesc = "" +
 	"\x05train\x18\x05 \x01(\v2\x17.dpt.coord.v1.TrainSpecR\x05train\x122\n" +
 	"\x15heartbeat_interval_ms\x18\x06 \x01(\x03R\x13heartbeatIntervalMs\x12&\n" +
 	"\x0fstep_timeout_ms\x18\a \x01(\x03R\rstepTimeoutMs\x120\n" +
-	"\x14heartbeat_timeout_ms\x18\b \x01(\x03R\x12heartbeatTimeoutMs\x12\x16\n" +
-	"\x06queued\x18\t \x01(\bR\x06queued\x12\x1a\n" +
+	"\x14heartbeat_timeout_ms\x18\b \x01(\x03R\x12heartbeatTimeoutMs\x12\x1a\n" +
 	"\bnumerics\x18\n" +
-	" \x01(\tR\bnumerics\";\n" +
-	"\fIncompatible\x12\x15\n" +
-	"\x06job_id\x18\x01 \x01(\tR\x05jobId\x12\x14\n" +
-	"\x05error\x18\x02 \x01(\tR\x05error\"\x86\x01\n" +
+	" \x01(\tR\bnumerics\"\x86\x01\n" +
 	"\x04Idle\x122\n" +
 	"\x15heartbeat_interval_ms\x18\x01 \x01(\x03R\x13heartbeatIntervalMs\x120\n" +
 	"\x14heartbeat_timeout_ms\x18\x02 \x01(\x03R\x12heartbeatTimeoutMs\x12\x18\n" +
@@ -3273,17 +3183,16 @@ const file_coord_proto_rawDesc = "" +
 	"totalSteps\x12\x18\n" +
 	"\aadapter\x18\r \x01(\fR\aadapter\x12\x1c\n" +
 	"\toptimizer\x18\x0e \x01(\fR\toptimizer\x12)\n" +
-	"\x10rounds_gradients\x18\x10 \x01(\bR\x0froundsGradientsJ\x04\b\x01\x10\vJ\x04\b\x0f\x10\x10\"\xa1\x02\n" +
+	"\x10rounds_gradients\x18\x10 \x01(\bR\x0froundsGradientsJ\x04\b\x01\x10\vJ\x04\b\x0f\x10\x10\"\x8a\x02\n" +
 	"\x05Ready\x12!\n" +
 	"\fmodel_digest\x18\x01 \x01(\fR\vmodelDigest\x12\x1d\n" +
 	"\n" +
 	"model_name\x18\x02 \x01(\tR\tmodelName\x12\x16\n" +
 	"\x06engine\x18\x03 \x01(\tR\x06engine\x12\x1a\n" +
-	"\bnumerics\x18\x04 \x01(\tR\bnumerics\x12\x15\n" +
-	"\x06job_id\x18\x05 \x01(\tR\x05jobId\x128\n" +
+	"\bnumerics\x18\x04 \x01(\tR\bnumerics\x128\n" +
 	"\x06cached\x18\t \x03(\v2 .dpt.coord.v1.CachedContributionR\x06cached\x12K\n" +
 	"\x11cached_evaluation\x18\n" +
-	" \x01(\v2\x1e.dpt.coord.v1.CachedEvaluationR\x10cachedEvaluationJ\x04\b\x06\x10\t\"l\n" +
+	" \x01(\v2\x1e.dpt.coord.v1.CachedEvaluationR\x10cachedEvaluationJ\x04\b\x05\x10\t\"l\n" +
 	"\x10CachedEvaluation\x12\x12\n" +
 	"\x04step\x18\x01 \x01(\x03R\x04step\x12\x18\n" +
 	"\auntuned\x18\x02 \x01(\bR\auntuned\x12\x12\n" +
@@ -3497,99 +3406,97 @@ func file_coord_proto_rawDescGZIP() []byte {
 }
 
 var file_coord_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_coord_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
+var file_coord_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
 var file_coord_proto_goTypes = []any{
 	(StepKind)(0),              // 0: dpt.coord.v1.StepKind
 	(*WorkerMessage)(nil),      // 1: dpt.coord.v1.WorkerMessage
 	(*CoordinatorMessage)(nil), // 2: dpt.coord.v1.CoordinatorMessage
 	(*Hello)(nil),              // 3: dpt.coord.v1.Hello
 	(*Welcome)(nil),            // 4: dpt.coord.v1.Welcome
-	(*Incompatible)(nil),       // 5: dpt.coord.v1.Incompatible
-	(*Idle)(nil),               // 6: dpt.coord.v1.Idle
-	(*TrainSpec)(nil),          // 7: dpt.coord.v1.TrainSpec
-	(*Ready)(nil),              // 8: dpt.coord.v1.Ready
-	(*CachedEvaluation)(nil),   // 9: dpt.coord.v1.CachedEvaluation
-	(*CachedContribution)(nil), // 10: dpt.coord.v1.CachedContribution
-	(*Probe)(nil),              // 11: dpt.coord.v1.Probe
-	(*ProbeResult)(nil),        // 12: dpt.coord.v1.ProbeResult
-	(*MeasureLink)(nil),        // 13: dpt.coord.v1.MeasureLink
-	(*LinkReport)(nil),         // 14: dpt.coord.v1.LinkReport
-	(*TunnelRequest)(nil),      // 15: dpt.coord.v1.TunnelRequest
-	(*TunnelFrame)(nil),        // 16: dpt.coord.v1.TunnelFrame
-	(*Notice)(nil),             // 17: dpt.coord.v1.Notice
-	(*Member)(nil),             // 18: dpt.coord.v1.Member
-	(*EndGeneration)(nil),      // 19: dpt.coord.v1.EndGeneration
-	(*StartGeneration)(nil),    // 20: dpt.coord.v1.StartGeneration
-	(*Example)(nil),            // 21: dpt.coord.v1.Example
-	(*Choice)(nil),             // 22: dpt.coord.v1.Choice
-	(*MicroBatch)(nil),         // 23: dpt.coord.v1.MicroBatch
-	(*Plan)(nil),               // 24: dpt.coord.v1.Plan
-	(*Report)(nil),             // 25: dpt.coord.v1.Report
-	(*Progress)(nil),           // 26: dpt.coord.v1.Progress
-	(*StallQuery)(nil),         // 27: dpt.coord.v1.StallQuery
-	(*StallReport)(nil),        // 28: dpt.coord.v1.StallReport
-	(*Suspend)(nil),            // 29: dpt.coord.v1.Suspend
-	(*Suspended)(nil),          // 30: dpt.coord.v1.Suspended
-	(*Evaluate)(nil),           // 31: dpt.coord.v1.Evaluate
-	(*EvaluationReport)(nil),   // 32: dpt.coord.v1.EvaluationReport
-	(*Output)(nil),             // 33: dpt.coord.v1.Output
-	(*Failure)(nil),            // 34: dpt.coord.v1.Failure
-	(*Heartbeat)(nil),          // 35: dpt.coord.v1.Heartbeat
-	(*Redirect)(nil),           // 36: dpt.coord.v1.Redirect
-	(*Endpoints)(nil),          // 37: dpt.coord.v1.Endpoints
-	(*Leave)(nil),              // 38: dpt.coord.v1.Leave
-	(*Finish)(nil),             // 39: dpt.coord.v1.Finish
+	(*Idle)(nil),               // 5: dpt.coord.v1.Idle
+	(*TrainSpec)(nil),          // 6: dpt.coord.v1.TrainSpec
+	(*Ready)(nil),              // 7: dpt.coord.v1.Ready
+	(*CachedEvaluation)(nil),   // 8: dpt.coord.v1.CachedEvaluation
+	(*CachedContribution)(nil), // 9: dpt.coord.v1.CachedContribution
+	(*Probe)(nil),              // 10: dpt.coord.v1.Probe
+	(*ProbeResult)(nil),        // 11: dpt.coord.v1.ProbeResult
+	(*MeasureLink)(nil),        // 12: dpt.coord.v1.MeasureLink
+	(*LinkReport)(nil),         // 13: dpt.coord.v1.LinkReport
+	(*TunnelRequest)(nil),      // 14: dpt.coord.v1.TunnelRequest
+	(*TunnelFrame)(nil),        // 15: dpt.coord.v1.TunnelFrame
+	(*Notice)(nil),             // 16: dpt.coord.v1.Notice
+	(*Member)(nil),             // 17: dpt.coord.v1.Member
+	(*EndGeneration)(nil),      // 18: dpt.coord.v1.EndGeneration
+	(*StartGeneration)(nil),    // 19: dpt.coord.v1.StartGeneration
+	(*Example)(nil),            // 20: dpt.coord.v1.Example
+	(*Choice)(nil),             // 21: dpt.coord.v1.Choice
+	(*MicroBatch)(nil),         // 22: dpt.coord.v1.MicroBatch
+	(*Plan)(nil),               // 23: dpt.coord.v1.Plan
+	(*Report)(nil),             // 24: dpt.coord.v1.Report
+	(*Progress)(nil),           // 25: dpt.coord.v1.Progress
+	(*StallQuery)(nil),         // 26: dpt.coord.v1.StallQuery
+	(*StallReport)(nil),        // 27: dpt.coord.v1.StallReport
+	(*Suspend)(nil),            // 28: dpt.coord.v1.Suspend
+	(*Suspended)(nil),          // 29: dpt.coord.v1.Suspended
+	(*Evaluate)(nil),           // 30: dpt.coord.v1.Evaluate
+	(*EvaluationReport)(nil),   // 31: dpt.coord.v1.EvaluationReport
+	(*Output)(nil),             // 32: dpt.coord.v1.Output
+	(*Failure)(nil),            // 33: dpt.coord.v1.Failure
+	(*Heartbeat)(nil),          // 34: dpt.coord.v1.Heartbeat
+	(*Redirect)(nil),           // 35: dpt.coord.v1.Redirect
+	(*Endpoints)(nil),          // 36: dpt.coord.v1.Endpoints
+	(*Leave)(nil),              // 37: dpt.coord.v1.Leave
+	(*Finish)(nil),             // 38: dpt.coord.v1.Finish
 }
 var file_coord_proto_depIdxs = []int32{
 	3,  // 0: dpt.coord.v1.WorkerMessage.hello:type_name -> dpt.coord.v1.Hello
-	8,  // 1: dpt.coord.v1.WorkerMessage.ready:type_name -> dpt.coord.v1.Ready
-	25, // 2: dpt.coord.v1.WorkerMessage.report:type_name -> dpt.coord.v1.Report
-	32, // 3: dpt.coord.v1.WorkerMessage.evaluation:type_name -> dpt.coord.v1.EvaluationReport
-	34, // 4: dpt.coord.v1.WorkerMessage.failure:type_name -> dpt.coord.v1.Failure
-	35, // 5: dpt.coord.v1.WorkerMessage.heartbeat:type_name -> dpt.coord.v1.Heartbeat
-	38, // 6: dpt.coord.v1.WorkerMessage.leave:type_name -> dpt.coord.v1.Leave
-	26, // 7: dpt.coord.v1.WorkerMessage.progress:type_name -> dpt.coord.v1.Progress
-	30, // 8: dpt.coord.v1.WorkerMessage.suspended:type_name -> dpt.coord.v1.Suspended
-	12, // 9: dpt.coord.v1.WorkerMessage.probe_result:type_name -> dpt.coord.v1.ProbeResult
-	5,  // 10: dpt.coord.v1.WorkerMessage.incompatible:type_name -> dpt.coord.v1.Incompatible
-	28, // 11: dpt.coord.v1.WorkerMessage.stall_report:type_name -> dpt.coord.v1.StallReport
-	14, // 12: dpt.coord.v1.WorkerMessage.link_report:type_name -> dpt.coord.v1.LinkReport
-	4,  // 13: dpt.coord.v1.CoordinatorMessage.welcome:type_name -> dpt.coord.v1.Welcome
-	20, // 14: dpt.coord.v1.CoordinatorMessage.start_generation:type_name -> dpt.coord.v1.StartGeneration
-	24, // 15: dpt.coord.v1.CoordinatorMessage.plan:type_name -> dpt.coord.v1.Plan
-	31, // 16: dpt.coord.v1.CoordinatorMessage.evaluate:type_name -> dpt.coord.v1.Evaluate
-	39, // 17: dpt.coord.v1.CoordinatorMessage.finish:type_name -> dpt.coord.v1.Finish
-	35, // 18: dpt.coord.v1.CoordinatorMessage.heartbeat:type_name -> dpt.coord.v1.Heartbeat
-	29, // 19: dpt.coord.v1.CoordinatorMessage.suspend:type_name -> dpt.coord.v1.Suspend
-	6,  // 20: dpt.coord.v1.CoordinatorMessage.idle:type_name -> dpt.coord.v1.Idle
-	11, // 21: dpt.coord.v1.CoordinatorMessage.probe:type_name -> dpt.coord.v1.Probe
-	17, // 22: dpt.coord.v1.CoordinatorMessage.notice:type_name -> dpt.coord.v1.Notice
-	27, // 23: dpt.coord.v1.CoordinatorMessage.stall_query:type_name -> dpt.coord.v1.StallQuery
-	15, // 24: dpt.coord.v1.CoordinatorMessage.tunnel_request:type_name -> dpt.coord.v1.TunnelRequest
-	37, // 25: dpt.coord.v1.CoordinatorMessage.endpoints:type_name -> dpt.coord.v1.Endpoints
-	13, // 26: dpt.coord.v1.CoordinatorMessage.measure_link:type_name -> dpt.coord.v1.MeasureLink
-	19, // 27: dpt.coord.v1.CoordinatorMessage.end_generation:type_name -> dpt.coord.v1.EndGeneration
-	7,  // 28: dpt.coord.v1.Welcome.train:type_name -> dpt.coord.v1.TrainSpec
-	10, // 29: dpt.coord.v1.Ready.cached:type_name -> dpt.coord.v1.CachedContribution
-	9,  // 30: dpt.coord.v1.Ready.cached_evaluation:type_name -> dpt.coord.v1.CachedEvaluation
-	18, // 31: dpt.coord.v1.Probe.member:type_name -> dpt.coord.v1.Member
-	18, // 32: dpt.coord.v1.MeasureLink.peer:type_name -> dpt.coord.v1.Member
-	18, // 33: dpt.coord.v1.StartGeneration.members:type_name -> dpt.coord.v1.Member
-	22, // 34: dpt.coord.v1.Example.choices:type_name -> dpt.coord.v1.Choice
-	21, // 35: dpt.coord.v1.MicroBatch.examples:type_name -> dpt.coord.v1.Example
-	23, // 36: dpt.coord.v1.Plan.shard:type_name -> dpt.coord.v1.MicroBatch
-	0,  // 37: dpt.coord.v1.Plan.kind:type_name -> dpt.coord.v1.StepKind
-	21, // 38: dpt.coord.v1.Evaluate.examples:type_name -> dpt.coord.v1.Example
-	33, // 39: dpt.coord.v1.EvaluationReport.outputs:type_name -> dpt.coord.v1.Output
-	1,  // 40: dpt.coord.v1.Coordinator.Session:input_type -> dpt.coord.v1.WorkerMessage
-	16, // 41: dpt.coord.v1.Coordinator.Tunnel:input_type -> dpt.coord.v1.TunnelFrame
-	2,  // 42: dpt.coord.v1.Coordinator.Session:output_type -> dpt.coord.v1.CoordinatorMessage
-	16, // 43: dpt.coord.v1.Coordinator.Tunnel:output_type -> dpt.coord.v1.TunnelFrame
-	42, // [42:44] is the sub-list for method output_type
-	40, // [40:42] is the sub-list for method input_type
-	40, // [40:40] is the sub-list for extension type_name
-	40, // [40:40] is the sub-list for extension extendee
-	0,  // [0:40] is the sub-list for field type_name
+	7,  // 1: dpt.coord.v1.WorkerMessage.ready:type_name -> dpt.coord.v1.Ready
+	24, // 2: dpt.coord.v1.WorkerMessage.report:type_name -> dpt.coord.v1.Report
+	31, // 3: dpt.coord.v1.WorkerMessage.evaluation:type_name -> dpt.coord.v1.EvaluationReport
+	33, // 4: dpt.coord.v1.WorkerMessage.failure:type_name -> dpt.coord.v1.Failure
+	34, // 5: dpt.coord.v1.WorkerMessage.heartbeat:type_name -> dpt.coord.v1.Heartbeat
+	37, // 6: dpt.coord.v1.WorkerMessage.leave:type_name -> dpt.coord.v1.Leave
+	25, // 7: dpt.coord.v1.WorkerMessage.progress:type_name -> dpt.coord.v1.Progress
+	29, // 8: dpt.coord.v1.WorkerMessage.suspended:type_name -> dpt.coord.v1.Suspended
+	11, // 9: dpt.coord.v1.WorkerMessage.probe_result:type_name -> dpt.coord.v1.ProbeResult
+	27, // 10: dpt.coord.v1.WorkerMessage.stall_report:type_name -> dpt.coord.v1.StallReport
+	13, // 11: dpt.coord.v1.WorkerMessage.link_report:type_name -> dpt.coord.v1.LinkReport
+	4,  // 12: dpt.coord.v1.CoordinatorMessage.welcome:type_name -> dpt.coord.v1.Welcome
+	19, // 13: dpt.coord.v1.CoordinatorMessage.start_generation:type_name -> dpt.coord.v1.StartGeneration
+	23, // 14: dpt.coord.v1.CoordinatorMessage.plan:type_name -> dpt.coord.v1.Plan
+	30, // 15: dpt.coord.v1.CoordinatorMessage.evaluate:type_name -> dpt.coord.v1.Evaluate
+	38, // 16: dpt.coord.v1.CoordinatorMessage.finish:type_name -> dpt.coord.v1.Finish
+	34, // 17: dpt.coord.v1.CoordinatorMessage.heartbeat:type_name -> dpt.coord.v1.Heartbeat
+	28, // 18: dpt.coord.v1.CoordinatorMessage.suspend:type_name -> dpt.coord.v1.Suspend
+	5,  // 19: dpt.coord.v1.CoordinatorMessage.idle:type_name -> dpt.coord.v1.Idle
+	10, // 20: dpt.coord.v1.CoordinatorMessage.probe:type_name -> dpt.coord.v1.Probe
+	16, // 21: dpt.coord.v1.CoordinatorMessage.notice:type_name -> dpt.coord.v1.Notice
+	26, // 22: dpt.coord.v1.CoordinatorMessage.stall_query:type_name -> dpt.coord.v1.StallQuery
+	14, // 23: dpt.coord.v1.CoordinatorMessage.tunnel_request:type_name -> dpt.coord.v1.TunnelRequest
+	36, // 24: dpt.coord.v1.CoordinatorMessage.endpoints:type_name -> dpt.coord.v1.Endpoints
+	12, // 25: dpt.coord.v1.CoordinatorMessage.measure_link:type_name -> dpt.coord.v1.MeasureLink
+	18, // 26: dpt.coord.v1.CoordinatorMessage.end_generation:type_name -> dpt.coord.v1.EndGeneration
+	6,  // 27: dpt.coord.v1.Welcome.train:type_name -> dpt.coord.v1.TrainSpec
+	9,  // 28: dpt.coord.v1.Ready.cached:type_name -> dpt.coord.v1.CachedContribution
+	8,  // 29: dpt.coord.v1.Ready.cached_evaluation:type_name -> dpt.coord.v1.CachedEvaluation
+	17, // 30: dpt.coord.v1.Probe.member:type_name -> dpt.coord.v1.Member
+	17, // 31: dpt.coord.v1.MeasureLink.peer:type_name -> dpt.coord.v1.Member
+	17, // 32: dpt.coord.v1.StartGeneration.members:type_name -> dpt.coord.v1.Member
+	21, // 33: dpt.coord.v1.Example.choices:type_name -> dpt.coord.v1.Choice
+	20, // 34: dpt.coord.v1.MicroBatch.examples:type_name -> dpt.coord.v1.Example
+	22, // 35: dpt.coord.v1.Plan.shard:type_name -> dpt.coord.v1.MicroBatch
+	0,  // 36: dpt.coord.v1.Plan.kind:type_name -> dpt.coord.v1.StepKind
+	20, // 37: dpt.coord.v1.Evaluate.examples:type_name -> dpt.coord.v1.Example
+	32, // 38: dpt.coord.v1.EvaluationReport.outputs:type_name -> dpt.coord.v1.Output
+	1,  // 39: dpt.coord.v1.Coordinator.Session:input_type -> dpt.coord.v1.WorkerMessage
+	15, // 40: dpt.coord.v1.Coordinator.Tunnel:input_type -> dpt.coord.v1.TunnelFrame
+	2,  // 41: dpt.coord.v1.Coordinator.Session:output_type -> dpt.coord.v1.CoordinatorMessage
+	15, // 42: dpt.coord.v1.Coordinator.Tunnel:output_type -> dpt.coord.v1.TunnelFrame
+	41, // [41:43] is the sub-list for method output_type
+	39, // [39:41] is the sub-list for method input_type
+	39, // [39:39] is the sub-list for extension type_name
+	39, // [39:39] is the sub-list for extension extendee
+	0,  // [0:39] is the sub-list for field type_name
 }
 
 func init() { file_coord_proto_init() }
@@ -3608,7 +3515,6 @@ func file_coord_proto_init() {
 		(*WorkerMessage_Progress)(nil),
 		(*WorkerMessage_Suspended)(nil),
 		(*WorkerMessage_ProbeResult)(nil),
-		(*WorkerMessage_Incompatible)(nil),
 		(*WorkerMessage_StallReport)(nil),
 		(*WorkerMessage_LinkReport)(nil),
 	}
@@ -3635,7 +3541,7 @@ func file_coord_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_coord_proto_rawDesc), len(file_coord_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   39,
+			NumMessages:   38,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -6,11 +6,6 @@ const (
 	MaxMessage = 64 << 20
 	// MaxNameLength is the maximum length of a name or address in bytes.
 	MaxNameLength = 256
-	// MaxSettings is the maximum size of a job's JSON settings in bytes. They include the labels.
-	MaxSettings = 2 << 20
-	// MaxFirstRequest is the maximum size in bytes of the first request on a connection, which has a
-	// small read budget. A client with a larger request must make another call first.
-	MaxFirstRequest = 4 << 10
 	// ChunkSize is the size in bytes of the chunks sent, and MaxChunkSize is the largest accepted.
 	ChunkSize    = 256 << 10
 	MaxChunkSize = 1 << 20

@@ -28,7 +28,7 @@ type LoadState int32
 const (
 	LoadState_LOAD_STATE_LOADING LoadState = 0
 	LoadState_LOAD_STATE_LOADED  LoadState = 1
-	LoadState_LOAD_STATE_FAILED  LoadState = 2 // The standalone job is invalid on this replica.
+	LoadState_LOAD_STATE_FAILED  LoadState = 2 // The job is invalid on this replica.
 )
 
 // Enum value maps for LoadState.
@@ -530,9 +530,8 @@ type LoadReport struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	Term          uint64                 `protobuf:"varint,2,opt,name=term,proto3" json:"term,omitempty"` // A report counts only in its raft term.
-	Job           string                 `protobuf:"bytes,3,opt,name=job,proto3" json:"job,omitempty"`    // The ID of a queue's running job; empty for a standalone job.
 	State         LoadState              `protobuf:"varint,4,opt,name=state,proto3,enum=dpt.coord.v1.LoadState" json:"state,omitempty"`
-	Spec          []byte                 `protobuf:"bytes,5,opt,name=spec,proto3" json:"spec,omitempty"` // The canonical spec of a loaded standalone job, until the job has started.
+	Spec          []byte                 `protobuf:"bytes,5,opt,name=spec,proto3" json:"spec,omitempty"` // The canonical spec of the loaded job, until that has started.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -581,13 +580,6 @@ func (x *LoadReport) GetTerm() uint64 {
 	return 0
 }
 
-func (x *LoadReport) GetJob() string {
-	if x != nil {
-		return x.Job
-	}
-	return ""
-}
-
 func (x *LoadReport) GetState() LoadState {
 	if x != nil {
 		return x.State
@@ -602,7 +594,7 @@ func (x *LoadReport) GetSpec() []byte {
 	return nil
 }
 
-// LoadSummary describes the reports for the same term and job.
+// LoadSummary describes the reports for the same term.
 type LoadSummary struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Loaded         string                 `protobuf:"bytes,1,opt,name=loaded,proto3" json:"loaded,omitempty"` // The ID of a replica that has loaded the job, or empty.
@@ -689,12 +681,11 @@ const file_replicas_proto_rawDesc = "" +
 	"generation\x18\x04 \x01(\x04R\n" +
 	"generation\x12\x12\n" +
 	"\x04step\x18\x05 \x01(\x03R\x04step\"\x0f\n" +
-	"\rBlobReportAck\"\x85\x01\n" +
+	"\rBlobReportAck\"s\n" +
 	"\n" +
 	"LoadReport\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
-	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x10\n" +
-	"\x03job\x18\x03 \x01(\tR\x03job\x12-\n" +
+	"\x04term\x18\x02 \x01(\x04R\x04term\x12-\n" +
 	"\x05state\x18\x04 \x01(\x0e2\x17.dpt.coord.v1.LoadStateR\x05state\x12\x12\n" +
 	"\x04spec\x18\x05 \x01(\fR\x04spec\"N\n" +
 	"\vLoadSummary\x12\x16\n" +

@@ -17,7 +17,7 @@ import (
 )
 
 // announcementName is the file that holds the addresses of the coordinator writing to a directory.
-// It is not a valid job name. The coordinator keeps it locked, so a stale file can be detected.
+// The coordinator keeps it locked, so a stale file can be detected.
 const announcementName = ".coordinator"
 
 type announcement struct {

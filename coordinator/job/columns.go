@@ -1,27 +1,21 @@
 package job
 
 import (
-	"errors"
-	"fmt"
 	"io/fs"
 	"log/slog"
 	"path/filepath"
 
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/fault"
-	"github.com/dptune/dpt/internal/fsutil"
-	"github.com/dptune/dpt/internal/redact"
 )
 
 // DataQuery asks for the task that some columns of the training data define.
 type DataQuery struct {
-	Path   string             // Path is the training file or its directory.
-	Config dataset.TaskConfig // Config is the part of the task that does not depend on the data.
-	// Explicit is Config.Explicit, which the JSON of a config omits.
-	Explicit        []string
-	Classify        bool // Classify makes the answers labels instead of free text.
-	HasVal          bool // HasVal is set if the job has separate validation data.
-	MeasureLanguage bool // MeasureLanguage asks for ColumnTask.ForeignShare.
+	Path            string             // Path is the training file or its directory.
+	Config          dataset.TaskConfig // Config is the part of the task that does not depend on the data.
+	Classify        bool               // Classify makes the answers labels instead of free text.
+	HasVal          bool               // HasVal is set if the job has separate validation data.
+	MeasureLanguage bool               // MeasureLanguage asks for ColumnTask.ForeignShare.
 }
 
 // Split returns the directory of the data, and the name of the training file if Path is one.
@@ -30,12 +24,6 @@ func (q DataQuery) Split() (dir, file string) {
 		return filepath.Dir(q.Path), filepath.Base(q.Path)
 	}
 	return q.Path, ""
-}
-
-// NamesColumns reports whether the query names any column. Otherwise, [Inspect] looks for the usual
-// columns of conversations.
-func (q DataQuery) NamesColumns() bool {
-	return q.Config.Source != "" || q.Config.Answer != "" || q.Config.Messages != ""
 }
 
 // ColumnTask is the task that columns define, completed from the training data.
@@ -54,7 +42,7 @@ type ColumnTask struct {
 	MeanBytes int  // MeanBytes is the mean length of their inputs.
 	Validates bool // Validates is set if there is a validation split or a holdout.
 
-	files fs.FS // files holds the splits. It is nil if another process inferred and measured the task.
+	files fs.FS // files holds the splits.
 }
 
 // DataError reports that a task cannot be inferred from its training data.
@@ -66,17 +54,16 @@ type DataError struct {
 func (e *DataError) Error() string { return e.Err.Error() }
 func (e *DataError) Unwrap() error { return e.Err }
 
-// InferTask answers a query from the files in dir, which is the query's directory or its download. It
-// reads only below the roots, unless those are nil. Invalid data is a *[DataError].
-func InferTask(roots fsutil.Roots, dir string, q DataQuery, logger *slog.Logger) (*ColumnTask, error) {
-	fsys, err := dataset.OpenDirIn(roots, dir)
+// InferTask answers a query from the files in dir, which is the query's directory or its download.
+// Invalid data is a *[DataError].
+func InferTask(dir string, q DataQuery, logger *slog.Logger) (*ColumnTask, error) {
+	fsys, err := dataset.OpenDir(dir)
 	if err != nil {
 		return nil, err
 	}
 
 	data, file := q.Split()
 	task := &ColumnTask{Data: data, files: fsys}
-	q.Config.Explicit = q.Explicit
 	task.Config, err = dataset.InferConfig(fsys, q.Config, dataset.Inference{
 		File: file, Classify: q.Classify, HasVal: q.HasVal, Logger: logger,
 	})
@@ -94,35 +81,6 @@ func InferTask(roots fsutil.Roots, dir string, q DataQuery, logger *slog.Logger)
 	return task, err
 }
 
-// inspectData infers and measures a task for a client, which cannot do the latter itself.
-func inspectData(roots fsutil.Roots, q DataQuery, logger *slog.Logger) (d Description, err error) {
-	if _, err := roots.Stat(q.Path); err != nil {
-		return d, redact.Safe(fmt.Errorf("%w; copy the data to the coordinator's machine", fsutil.StripPath(err)))
-	}
-	if !q.NamesColumns() {
-		names, err := dataset.ColumnsIn(roots, q.Path, q.Config.Dialect)
-		if err != nil {
-			return d, err
-		}
-		q.Config.Messages, q.Config.Completion = dataset.ConversationColumns(names)
-		if q.Config.Messages == "" {
-			return d, redact.SafeError("found no conversations; name a text column, and a label or a target column")
-		}
-	}
-
-	notices := recordingHandler{records: &d.Notices, onlyPublic: true}
-	dir, _ := q.Split()
-	d.Task, err = InferTask(roots, dir, q, slog.New(slog.NewMultiHandler(logger.Handler(), notices)))
-	if errors.Is(err, dataset.ErrMissing) {
-		const public = "a named column is missing; the coordinator's log lists the columns"
-		return d, errors.Join(redact.SafeError(public), err)
-	}
-	if err == nil && q.Classify {
-		err = d.Task.Measure(q.Path, q.HasVal)
-	}
-	return d, err
-}
-
 func foreignShare(fsys fs.FS, config dataset.TaskConfig) (float64, error) {
 	task, err := dataset.NewTask(config)
 	if err != nil {
@@ -138,10 +96,6 @@ func foreignShare(fsys fs.FS, config dataset.TaskConfig) (float64, error) {
 // Measure sets the fields that choose an encoder's method and budget. path and hasVal are those of
 // the query.
 func (t *ColumnTask) Measure(path string, hasVal bool) error {
-	if t.files == nil {
-		return nil
-	}
-
 	task, err := dataset.NewTask(t.Config)
 	if err != nil {
 		return err

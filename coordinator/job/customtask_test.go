@@ -1,6 +1,7 @@
 package job_test
 
 import (
+	"encoding/json"
 	"os"
 	"path/filepath"
 	"testing"
@@ -31,10 +32,10 @@ func TestCustomTask(t *testing.T) {
 			s.TaskConfigs = []dataset.TaskConfig{d}
 			s.BatchSize = 2
 			s.MicroBatch = 1
-			request, err := s.Request()
+			stored, err := json.Marshal(s)
 			require.NoError(t, err)
-			*s, err = job.ParseRequest(request)
-			require.NoError(t, err)
+			*s = job.Settings{}
+			require.NoError(t, json.Unmarshal(stored, s))
 		})
 	}
 

@@ -100,7 +100,7 @@ func (j *Job) loadData(settings *Settings, logger *slog.Logger) (*training, erro
 	var digests []ids.Digest
 	var names []string
 	for _, task := range tasks {
-		train, err := s.loadTraining(j.Roots, task, dataset.Template(s.Template))
+		train, err := s.loadTraining(task, dataset.Template(s.Template))
 		if err != nil {
 			return nil, err
 		}

@@ -7,15 +7,13 @@
 //
 // # Source files
 //
-//   - What a job is: settings.go, spec.go, job.go and taskconfigs.go. request.go encodes settings for
-//     the queue, and adapter.go, rounding.go and state.go derive properties from them.
-//   - Before loading: names.go, inspect.go, roots.go and checkfiles.go.
+//   - What a job is: settings.go, spec.go, job.go and taskconfigs.go. stored.go reads stored
+//     settings, and adapter.go, rounding.go and state.go derive properties from them.
+//   - Before loading: names.go, inspect.go and columns.go.
 //   - Loading: load.go lists the stages. They read the data (data.go, splits.go), check it (tokens.go,
 //     notices.go), fit sizes to it (fit_data.go, budget.go, microbatch.go, workload.go) and create the
 //     initial state (initial.go).
 //   - Batches: plan.go, prefetch.go, and fit.go for the fit of a head.
-//   - Evaluation: eval.go and eval_budget.go.
+//   - Evaluation: eval.go, eval_budget.go and score.go.
 //   - Results: export.go, modelfiles.go and outputs.go.
-//   - The coordinator's access to a job, which may be in a subprocess: handle.go, service.go,
-//     process.go and cache.go.
 package job

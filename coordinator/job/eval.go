@@ -11,7 +11,6 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/dataset"
-	"github.com/dptune/dpt/internal/redact"
 	"github.com/dptune/dpt/model/objective"
 )
 
@@ -23,8 +22,7 @@ func (j *Job) loadEval(task dataset.Task, tmpl dataset.Template, s Settings) (*d
 	}
 
 	name := cmp.Or(s.EvalSplit, "val")
-	where := fmt.Sprintf("split %s of %s in %s", name, task.Name(), cmp.Or(s.ValData, s.Data))
-	fsys, task, err := s.OpenSplit(j.Roots, task, name)
+	fsys, task, err := s.OpenSplit(task, name)
 	if err != nil {
 		return nil, err
 	}
@@ -32,7 +30,7 @@ func (j *Job) loadEval(task dataset.Task, tmpl dataset.Template, s Settings) (*d
 	if s.EvalSplit == "" && s.ValData == "" {
 		exists, err := dataset.HasSplit(fsys, task, "val")
 		if err != nil {
-			return nil, redact.Contents(where, err)
+			return nil, err
 		}
 		if !exists {
 			return nil, nil
@@ -41,7 +39,7 @@ func (j *Job) loadEval(task dataset.Task, tmpl dataset.Template, s Settings) (*d
 
 	split, err := dataset.Load(fsys, task, name, tmpl)
 	if err != nil {
-		return nil, redact.Contents(where, err)
+		return nil, err
 	}
 	if !split.Labeled {
 		return nil, fmt.Errorf("evaluation split %q of %s has no labels, want a labeled one such as val",
@@ -52,7 +50,7 @@ func (j *Job) loadEval(task dataset.Task, tmpl dataset.Template, s Settings) (*d
 }
 
 // EvalDue reports whether the state after the given step must be evaluated.
-func (j *Info) EvalDue(step ids.Step) bool {
+func (j *Job) EvalDue(step ids.Step) bool {
 	t := int64(step)
 	every := j.Spec.EvalEvery
 	if every == 0 {
@@ -271,16 +269,13 @@ func (s *EvalSet) Score(texts []string) (all dataset.Metrics, score float64, err
 const reportedClasses = 100
 
 // Report returns the dataset.Report of predictions that Score accepts, as JSON. It returns nil for
-// a multi-task job. It quotes the data only if samples is set.
-func (s *EvalSet) Report(texts []string, samples bool) []byte {
+// a multi-task job.
+func (s *EvalSet) Report(texts []string) []byte {
 	if len(s.Splits) != 1 {
 		return nil
 	}
 	r := s.Splits[0].Report(texts)
 	r.Classes = r.Classes[:min(len(r.Classes), reportedClasses)]
-	if !samples {
-		r.Redact()
-	}
 	return mustMarshal(r)
 }
 

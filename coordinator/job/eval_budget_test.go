@@ -47,11 +47,11 @@ func TestLossSelectsTheBestState(t *testing.T) {
 	j, err := Load(s, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 
-	accurate, err := j.score(Scoring{Set: FullSet, Outputs: outputsOf(j.Eval, 2)})
+	accurate, err := j.Score(Scoring{Set: FullSet, Outputs: outputsOf(j.Eval, 2)})
 	require.NoError(t, err)
 	outputs := outputsOf(j.Eval, 1)
 	outputs[0].Tokens = nil
-	confident, err := j.score(Scoring{Set: FullSet, Outputs: outputs})
+	confident, err := j.Score(Scoring{Set: FullSet, Outputs: outputs})
 	require.NoError(t, err)
 
 	assert.Greater(t, confident.Score, accurate.Score)
@@ -68,7 +68,7 @@ func TestALimitedSplitIsASample(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, 40, j.Untuned.Len())
 
-	scores, err := j.score(Scoring{Set: FullSet, Outputs: outputsOf(j.Eval, 1)})
+	scores, err := j.Score(Scoring{Set: FullSet, Outputs: outputsOf(j.Eval, 1)})
 	require.NoError(t, err)
 	assert.True(t, scores.Sampled)
 }

@@ -45,7 +45,7 @@ func TestEvalDue(t *testing.T) {
 		{100, true, []ids.Step{0, 10}},
 		{-1, false, nil},
 	} {
-		j := &job.Info{Spec: job.Spec{EvalEvery: c.every, EvalFirst: c.first, StepsPerEpoch: 4, Steps: 10}}
+		j := &job.Job{Spec: job.Spec{EvalEvery: c.every, EvalFirst: c.first, StepsPerEpoch: 4, Steps: 10}}
 		var due []ids.Step
 		for step := range ids.Step(11) {
 			if j.EvalDue(step) {

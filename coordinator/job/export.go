@@ -50,9 +50,9 @@ func (l *loader) nameResults() error {
 	return nil
 }
 
-// export writes final.safetensors, or adapter.safetensors and its directory. Full fine-tuning
+// Export writes final.safetensors, or adapter.safetensors and its directory. Full fine-tuning
 // writes the directory final or model instead.
-func (j *Job) export(e Export) error {
+func (j *Job) Export(e Export) error {
 	metadata, err := metadataOf(j.Spec, e.Step)
 	if err != nil {
 		return err
@@ -76,7 +76,7 @@ func (j *Job) export(e Export) error {
 	saved := pretrained.Adapter{
 		File: file, Base: j.Model.Base, BaseModel: hub.NameOf(j.Spec.Model), Facts: e.Facts,
 		Tokenizer: j.Tokenizer, TokenizerFiles: j.tokenizerFiles,
-		OpenModel: func() (*checkpoint.Model, error) { return openCheckpoint(j.Roots, j.ModelPath) },
+		OpenModel: func() (*checkpoint.Model, error) { return openCheckpoint(j.ModelPath) },
 	}
 
 	// A server that watches the adapter may need the tokenizer as soon as that appears.

@@ -82,7 +82,7 @@ func (l *loader) crossValidates() bool {
 
 // CrossValidated returns those of the task's metrics that a fit reports, or else the fit's accuracy
 // or micro-F1, and the score that stands for them.
-func (j *Info) CrossValidated(s adapter.FitScores) (metrics dataset.Metrics, score float64) {
+func (j *Job) CrossValidated(s adapter.FitScores) (metrics dataset.Metrics, score float64) {
 	overall := "accuracy"
 	if j.Spec.Head.MultiLabel {
 		overall = "f1_micro"

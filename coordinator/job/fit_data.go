@@ -10,8 +10,8 @@ import (
 
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/tokenizer"
+	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/internal/parallel"
-	"github.com/dptune/dpt/internal/redact"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/objective"
 	"github.com/dptune/dpt/model/tiny"
@@ -42,7 +42,7 @@ func (j *Job) fitChatFormat(t *training) (err error) {
 	format.AppendsReply = false // An initial adapter of version 0.2 sets it.
 	j.Tokenizer, err = tokenizer.WithChatFormat(j.Tokenizer, format)
 	if err != nil {
-		return redact.Contents("the chat template", err)
+		return err
 	}
 
 	var history tokenizer.Conversation
@@ -55,7 +55,7 @@ func (j *Job) fitChatFormat(t *training) (err error) {
 	}
 
 	j.Tokenizer, err = tokenizer.FitChatFormat(j.Tokenizer, history, reasoned)
-	return redact.Contents("the chat template", err)
+	return err
 }
 
 // checkConversations rejects the first of n examples that the tokenizer cannot encode, and warns
@@ -71,7 +71,7 @@ func (j *Job) checkConversations(task dataset.Task, n int, at func(int) dataset.
 		e := at(i)
 		findings, err := encoder.Check(e)
 		if err != nil {
-			return redact.Contents(e.Location, fmt.Errorf("%s: %w", e.Location, err))
+			return fmt.Errorf("%s: %w", e.Location, err)
 		}
 
 		if findings.NamesSpecialToken {
@@ -85,8 +85,8 @@ func (j *Job) checkConversations(task dataset.Task, n int, at func(int) dataset.
 	}
 
 	if n > 1 && len(special) == n {
-		return redact.Contents(special[0], redact.SafeError("every example names a special token, so the data seems "+
-			"to be formatted with a chat template already; remove that markup, because training applies the template"))
+		return errors.New("every example names a special token, so the data seems " +
+			"to be formatted with a chat template already; remove that markup, because training applies the template")
 	}
 
 	warn := func(locations []string, message string) {
@@ -176,7 +176,7 @@ func prepare(s Settings, logger *slog.Logger) (*loader, error) {
 	s.EvalEvery = -1 // Skip the evaluation split.
 	l := &loader{Job: &Job{}, settings: s, logger: logger}
 	if s.Model != "" {
-		arch, err := model.ReadArchitectureFS(l.Roots.DirFS(s.Model))
+		arch, err := model.ReadArchitectureFS(fsutil.DirFS(s.Model))
 		if err != nil {
 			return nil, fmt.Errorf("model %s: %w", s.Model, err)
 		}
@@ -184,7 +184,7 @@ func prepare(s Settings, logger *slog.Logger) (*loader, error) {
 	}
 
 	var err error
-	l.Tokenizer, err = openTokenizer(nil, s)
+	l.Tokenizer, err = openTokenizer(s)
 	if err != nil {
 		return nil, err
 	}
@@ -210,7 +210,7 @@ func FitEncoder(s Settings, logger *slog.Logger) (objective.Encoder, error) {
 
 	s.Windows = false // Only an adapter's metadata can select them.
 	l := &loader{Job: &Job{Model: arch.Info()}, settings: s}
-	l.Tokenizer, err = openTokenizer(nil, s)
+	l.Tokenizer, err = openTokenizer(s)
 	if err != nil {
 		return objective.Encoder{}, err
 	}
@@ -241,7 +241,7 @@ func (l *loader) availableTraining(logger *slog.Logger) *training {
 			continue
 		}
 
-		train, err := s.loadTraining(nil, task, dataset.Template(s.Template))
+		train, err := s.loadTraining(task, dataset.Template(s.Template))
 		if err == nil {
 			t.parts = append(t.parts, train)
 		} else if !errors.Is(err, fs.ErrNotExist) {

@@ -12,7 +12,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/dataset/tokenizer"
-	"github.com/dptune/dpt/internal/redact"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/modeltest"
 )
@@ -63,15 +62,13 @@ func TestDefaultLengthsFitTheData(t *testing.T) {
 	}
 }
 
-func TestTemplateErrorsAreRedacted(t *testing.T) {
-	s := chatJob(t, "{{ raise_exception(messages[0].content) }}", "hunter2", "a")
+func TestTemplateErrorsAreReported(t *testing.T) {
+	s := chatJob(t, "{{ raise_exception(messages[0].content) }}", "unknown role", "a")
 	_, err := Load(s, slog.New(slog.DiscardHandler))
-	require.ErrorContains(t, err, "hunter2")
-	assert.NotContains(t, redact.Message(err), "hunter2")
+	assert.ErrorContains(t, err, "unknown role")
 }
 
 func TestPreformattedRowsAreRejected(t *testing.T) {
 	_, err := Load(chatJob(t, "", "<|im_start|>user\nq<|im_end|>", "a"), slog.New(slog.DiscardHandler))
-	require.Error(t, err)
-	assert.Contains(t, redact.Message(err), "formatted with a chat template already")
+	assert.ErrorContains(t, err, "formatted with a chat template already")
 }

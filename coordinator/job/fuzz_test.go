@@ -2,6 +2,7 @@ package job_test
 
 import (
 	"bytes"
+	"encoding/json"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -10,17 +11,17 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 )
 
-// FuzzParseRequest checks that accepted settings are valid and survive a round trip.
-func FuzzParseRequest(f *testing.F) {
+// FuzzStoredSettings checks that valid settings survive a round trip.
+func FuzzStoredSettings(f *testing.F) {
 	s := job.PaperSettings()
-	good, err := s.Request()
+	good, err := json.Marshal(s)
 	require.NoError(f, err)
 	f.Add(good)
 	s.Patience = 3
 	s.Shots = 16
 	s.Task = "rte,cb"
 	s.Mixture = "equal"
-	good, err = s.Request()
+	good, err = json.Marshal(s)
 	require.NoError(f, err)
 
 	f.Add(good)
@@ -31,14 +32,13 @@ func FuzzParseRequest(f *testing.F) {
 	f.Add([]byte(`null`))
 
 	f.Fuzz(func(t *testing.T, data []byte) {
-		s, err := job.ParseRequest(data)
-		if err != nil {
+		var s, back job.Settings
+		if json.Unmarshal(data, &s) != nil || s.Validate() != nil {
 			return
 		}
-		again, err := s.Request()
-		require.NoErrorf(t, err, "%s parses as %+v, which is out of range", data, s)
-		back, err := job.ParseRequest(again)
+		again, err := json.Marshal(s)
 		require.NoErrorf(t, err, "%s", data)
+		require.NoErrorf(t, json.Unmarshal(again, &back), "%s", data)
 		assert.Equalf(t, s, back, "%s", data)
 	})
 }

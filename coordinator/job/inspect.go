@@ -8,12 +8,12 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"os"
 	"strings"
 
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/fsutil"
-	"github.com/dptune/dpt/internal/redact"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
@@ -42,23 +42,11 @@ func familyOf(info nn.Info) Family {
 	return Encoder
 }
 
-// Files names the files for [Inspect] to describe.
-type Files struct {
-	Model   string // Model is a directory, a name on the hub, or empty for the embedded model.
-	Adapter string // Adapter is an adapter or a run directory. It may be empty.
-	// Data, if not nil, is described instead of the other files.
-	Data *DataQuery
-}
-
-// Description holds the properties of [Files] on which a job's defaults depend.
-type Description struct {
+// ModelDescription holds the properties of a model on which a job's defaults depend.
+type ModelDescription struct {
 	Family      Family
 	Dim         int      // Dim is the model's d_model.
 	LoRATargets []string // LoRATargets names the model's query and value projections.
-
-	Adapter *SavedAdapter // Adapter is nil if Files.Adapter is empty.
-	Task    *ColumnTask   // Task is nil if Files.Data is.
-	Notices []LogRecord   // Notices holds the warnings about the data, without quotations from it.
 }
 
 // SavedAdapter describes the adapter from which a job starts.
@@ -87,7 +75,7 @@ type SavedTask struct {
 	// HasPrefix is set if columns defined the task, and any text precedes them. Like the labels, the
 	// text is not part of a description.
 	HasPrefix bool
-	// Labels is a digest, because a description may be sent to clients that cannot read the adapter.
+	// Labels is a digest, because a task may have thousands of them, and job.json records this value.
 	Labels string
 	// Classes holds the labels themselves if columns defined the task.
 	Classes []dataset.Label `json:",omitempty"`
@@ -100,30 +88,15 @@ func labelsDigest(task dataset.Task) string {
 	return ids.Sum([]byte(strings.Join(task.LabelNames(), "\x00"))).String()
 }
 
-// Inspect describes data, or a model and an adapter, without loading any weights. It reads only below
-// the roots, unless those are nil. If a path does not exist or the hub does not provide the model's
-// config, the error wraps an [UnavailableError].
-func Inspect(ctx context.Context, roots fsutil.Roots, files Files, logger *slog.Logger) (Description, error) {
-	if files.Data != nil {
-		description, err := inspectData(roots, *files.Data, logger)
-		return description, redact.Contents(files.Data.Path, err)
-	}
+// HubError reports that the hub did not provide a model's config. Whether a retry can succeed depends
+// on the cause, which it wraps.
+type HubError struct{ error }
 
-	d, err := inspectModel(ctx, roots, files.Model, logger)
-	if err != nil || files.Adapter == "" {
-		return d, err
-	}
+func (e HubError) Unwrap() error { return e.error }
 
-	if _, err := roots.Stat(files.Adapter); err != nil {
-		err = fmt.Errorf("initial adapter %s: %w; pass the output directory of a run, or an adapter's file",
-			files.Adapter, fsutil.StripPath(err))
-		return Description{}, UnavailableError{err}
-	}
-	d.Adapter, err = inspectAdapter(roots, files.Adapter)
-	return d, redact.Contents("initial adapter "+files.Adapter, err)
-}
-
-func inspectModel(ctx context.Context, roots fsutil.Roots, name string, logger *slog.Logger) (Description, error) {
+// InspectModel describes a model without loading its weights. name is a directory, a name on the hub,
+// or empty for the embedded model.
+func InspectModel(ctx context.Context, name string, logger *slog.Logger) (ModelDescription, error) {
 	var arch nn.Architecture
 	var err error
 	switch {
@@ -132,14 +105,14 @@ func inspectModel(ctx context.Context, roots fsutil.Roots, name string, logger *
 	case hub.IsName(name):
 		arch, err = hubArchitecture(ctx, name, logger)
 	default:
-		arch, err = localArchitecture(roots, name)
+		arch, err = localArchitecture(name)
 	}
 
 	if err != nil {
-		return Description{}, err
+		return ModelDescription{}, err
 	}
 	info := arch.Info()
-	return Description{Family: familyOf(info), Dim: info.Dim, LoRATargets: info.DefaultTargets}, nil
+	return ModelDescription{Family: familyOf(info), Dim: info.Dim, LoRATargets: info.DefaultTargets}, nil
 }
 
 func hubArchitecture(ctx context.Context, name string, logger *slog.Logger) (nn.Architecture, error) {
@@ -153,32 +126,32 @@ func hubArchitecture(ctx context.Context, name string, logger *slog.Logger) (nn.
 		return nil, fmt.Errorf("model %s: %w", name, err)
 	}
 	if err != nil {
-		return nil, UnavailableError{fmt.Errorf("read the config of model %s: %w", name, err)}
+		return nil, HubError{fmt.Errorf("read the config of model %s: %w", name, err)}
 	}
 	return arch, nil
 }
 
-func localArchitecture(roots fsutil.Roots, dir string) (nn.Architecture, error) {
-	if err := wantDirectory(roots, dir); err != nil {
+func localArchitecture(dir string) (nn.Architecture, error) {
+	if err := wantDirectory(dir); err != nil {
 		return nil, err
 	}
-	dir, err := hub.InCache(roots, dir)
+	dir, err := hub.InCache(dir)
 	if err != nil {
 		return nil, err
 	}
 
-	arch, err := model.ReadArchitectureFS(roots.DirFS(dir))
+	arch, err := model.ReadArchitectureFS(fsutil.DirFS(dir))
 	if err != nil {
-		return nil, redact.Contents("model "+dir, fmt.Errorf("model %s: %w", dir, err))
+		return nil, fmt.Errorf("model %s: %w", dir, err)
 	}
 	return arch, nil
 }
 
-func wantDirectory(roots fsutil.Roots, dir string) error {
+func wantDirectory(dir string) error {
 	const want = "want a directory with config.json and model.safetensors"
-	info, err := roots.Stat(dir)
+	info, err := os.Stat(dir)
 	if err != nil {
-		return UnavailableError{fmt.Errorf("open model %s: %w; %s", dir, fsutil.StripPath(err), want)}
+		return fmt.Errorf("open model %s: %w; %s", dir, fsutil.StripPath(err), want)
 	}
 	if info.Mode().Type() != fs.ModeDir {
 		return fmt.Errorf("open model %s: is a file, %s", dir, want)
@@ -186,11 +159,16 @@ func wantDirectory(roots fsutil.Roots, dir string) error {
 	return nil
 }
 
-func inspectAdapter(roots fsutil.Roots, path string) (*SavedAdapter, error) {
+// InspectAdapter describes the adapter in a file or a run directory.
+func InspectAdapter(path string) (*SavedAdapter, error) {
+	if _, err := os.Stat(path); err != nil {
+		return nil, fmt.Errorf("initial adapter %s: %w; pass the output directory of a run, or an adapter's file",
+			path, fsutil.StripPath(err))
+	}
 	if best := adapter.InRun(path); best != "" {
 		path = best
 	}
-	file, err := adapter.ReadIn(roots, path)
+	file, err := adapter.Read(path)
 	if err != nil {
 		return nil, err
 	}
@@ -206,7 +184,7 @@ func inspectAdapter(roots fsutil.Roots, path string) (*SavedAdapter, error) {
 		Model:      hub.NameOf(file.BaseModel()),
 		FineTuned:  file.FineTuned,
 		LinearHead: file.Head != nil,
-		Optimizer:  savedOptimizer(roots, path, file.Metadata),
+		Optimizer:  savedOptimizer(path, file.Metadata),
 	}
 	if tasks != nil {
 		first := tasks[0]

@@ -1,18 +1,22 @@
 package job
 
 import (
+	"sync"
+
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/tokenizer"
-	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/nn"
 	"github.com/dptune/dpt/model/optim"
 )
 
-// Info holds what the coordinator knows about a job without its data. It is immutable once the job
-// has its ID.
-type Info struct {
+// Job holds the data, tokenizer and initial state of a training job. Workers receive only tokenized
+// examples.
+//
+// The exported fields are immutable once the job has its ID, and the methods are safe for concurrent
+// use. They take as long as the data requires, so an event loop calls them in the background.
+type Job struct {
 	ID          string // ID is that of the job in the raft log. Loading does not set it.
 	Spec        Spec
 	ModelPath   string // ModelPath is absolute, or empty for the embedded model.
@@ -38,19 +42,10 @@ type Info struct {
 	// InitialInline is the encoding of that state, or nil if it exceeds InlineState.
 	InitialInline []byte
 
-	// Roots confines every read of the job's files, unless it is nil.
-	Roots fsutil.Roots
 	// ExportedFiles holds the tokenizer and generation files that accompany the model when a
 	// worker downloads it or a fine-tuned copy is saved.
 	ExportedFiles map[string][]byte
-}
 
-// Job holds the data, tokenizer and initial state of a training job. Workers receive only tokenized
-// examples, and the coordinator uses a Job through its [Handle].
-//
-// The exported fields are immutable after loading. Plan is safe for concurrent use.
-type Job struct {
-	Info
 	Adapter       *adapter.Adapter
 	Model         nn.Info
 	ModelConfig   []byte         // ModelConfig is the content of config.json.
@@ -66,19 +61,17 @@ type Job struct {
 
 	started bool // started is set if the job has been loaded before; see [Reload].
 
-	// tokenizerFiles holds the tokenizer that is saved with the result.
-	findings       dataset.Findings // findings collects what loading finds in the data.
-	tokenizerFiles map[string][]byte
+	findings       dataset.Findings  // findings collects what loading finds in the data.
+	tokenizerFiles map[string][]byte // tokenizerFiles holds the tokenizer that is saved with the result.
 
-	planner, pastPlanner *planner // See [Handle.Plan] and [Handle.PastPlan].
+	planner, pastPlanner *planner   // See [Job.Plan] and [Job.PastPlan].
+	evaluating           sync.Mutex // evaluating guards the evaluation sets, which cache their tokens.
 }
 
-// Plan returns the global batch of step t, counted from 1. The caller must not modify it.
-func (j *Job) Plan(t ids.Step) *StepPlan {
-	p, _ := j.planner.plan(t, 0) // Only a limit can make it fail.
-	return p
-}
+// Plan returns the global batch of step t, counted from 1. It is fastest for consecutive steps. The
+// caller must not modify the result.
+func (j *Job) Plan(t ids.Step) *StepPlan { return j.planner.plan(t) }
 
-// maxBatchTokens limits the batch of a gradient step if the job has its own process, because the
-// coordinator holds several batches at a time.
-const maxBatchTokens = 8 << 20
+// PastPlan is like Plan, for a caller that is behind the training. It neither delays Plan nor
+// evicts the examples that were tokenized for it.
+func (j *Job) PastPlan(t ids.Step) *StepPlan { return j.pastPlanner.plan(t) }

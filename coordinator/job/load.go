@@ -11,8 +11,6 @@ import (
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/tokenizer"
-	"github.com/dptune/dpt/internal/fsutil"
-	"github.com/dptune/dpt/internal/redact"
 	"github.com/dptune/dpt/internal/setting"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
@@ -23,13 +21,13 @@ import (
 
 // Load validates the settings and reads the model, tokenizer, data and initial adapter that they
 // refer to.
-func Load(s Settings, logger *slog.Logger) (*Job, error) { return loadIn(nil, s, false, nil, logger) }
+func Load(s Settings, logger *slog.Logger) (*Job, error) { return load(s, false, nil, logger) }
 
 // Reload is like Load for a job that has started. It skips the checks and the advice that read many
 // examples, so the caller must compare the result's spec with the one that has passed them. If
 // trained is not nil, the initial state of a job with an initial adapter is only a placeholder.
 func Reload(s Settings, trained *Trained, logger *slog.Logger) (*Job, error) {
-	return loadIn(nil, s, true, trained, logger)
+	return load(s, true, trained, logger)
 }
 
 // loader builds a Job in stages. It holds the intermediate results that the job does not keep.
@@ -47,20 +45,20 @@ type loader struct {
 	tokenizerDir fs.FS // tokenizerDir is set if the initial adapter supplies the vocabulary.
 }
 
-// loadIn implements Load and, if started is set, Reload.
-func loadIn(roots fsutil.Roots, s Settings, started bool, trained *Trained, logger *slog.Logger) (*Job, error) {
+// load implements Load and, if started is set, Reload.
+func load(s Settings, started bool, trained *Trained, logger *slog.Logger) (*Job, error) {
 	if err := s.Validate(); err != nil {
 		return nil, err
 	}
 
-	m, err := openCheckpoint(roots, s.Model)
+	m, err := openCheckpoint(s.Model)
 	if err != nil {
-		return nil, redact.Contents("model "+s.Model, err)
+		return nil, err
 	}
 	defer m.Close()
 
-	l := &loader{Job: &Job{Info: Info{Roots: roots}, started: started}, settings: s, model: m, trained: trained}
-	notices := recordingHandler{records: &l.Notices, onlyPublic: true}
+	l := &loader{Job: &Job{started: started}, settings: s, model: m, trained: trained}
+	notices := recordingHandler{records: &l.Notices}
 	l.logger = slog.New(slog.NewMultiHandler(logger.Handler(), notices))
 
 	for _, stage := range []func() error{
@@ -90,16 +88,11 @@ func loadIn(roots fsutil.Roots, s Settings, started bool, trained *Trained, logg
 	return l.Job, nil
 }
 
-// modelError marks an error, which may be nil, as one that can quote the model's files.
-func (l *loader) modelError(err error) error {
-	return redact.Contents("model "+tiny.NameOf(l.settings.Model), err)
-}
-
 // checkModel validates the model's tensors against its config and sets the job's model fields.
 func (l *loader) checkModel() (err error) {
 	l.arch, err = model.Inspect(l.model)
 	if err != nil {
-		return l.modelError(fmt.Errorf("model %s: %w", tiny.NameOf(l.settings.Model), err))
+		return fmt.Errorf("model %s: %w", tiny.NameOf(l.settings.Model), err)
 	}
 	l.ModelConfig = l.model.Config()
 	l.Model = model.Describe(l.arch, l.model)
@@ -107,15 +100,15 @@ func (l *loader) checkModel() (err error) {
 	if err == nil && l.settings.Model != "" {
 		l.ModelPath, err = filepath.Abs(l.settings.Model)
 	}
-	return l.modelError(err)
+	return err
 }
 
 // loadTokenizer opens the tokenizer and checks that its vocabulary fits the model's.
 func (l *loader) loadTokenizer() (err error) {
 	s := l.settings
-	l.Tokenizer, err = openTokenizer(l.Roots, s)
+	l.Tokenizer, err = openTokenizer(s)
 	if err != nil {
-		return redact.Contents("tokenizer "+cmp.Or(s.Tokenizer, tiny.NameOf(s.Model)), err)
+		return err
 	}
 	if err := l.inheritTokenizer(); err != nil {
 		return err
@@ -137,7 +130,7 @@ func (l *loader) inheritTokenizer() error {
 
 	trained, err := l.inheritedTokenization()
 	if err != nil {
-		return redact.Contents("initial adapter "+s.Init, err)
+		return err
 	}
 
 	l.Tokenizer = trained.Tokenizer
@@ -213,7 +206,7 @@ func (l *loader) resolveAdapter() (err error) {
 		classes.Folds = l.planner.folds
 		classes.FeatureScale, err = l.arch.FeatureScale(l.model)
 		if err != nil {
-			return l.modelError(err)
+			return err
 		}
 	}
 	options := l.settings.WithLoRAOf(l.saved.LoRA, l.Model.Base, classes == nil)
@@ -232,9 +225,9 @@ func (l *loader) warnIfFullRank() error {
 	return nil
 }
 
-func openTokenizer(roots fsutil.Roots, s Settings) (tokenizer.Tokenizer, error) {
+func openTokenizer(s Settings) (tokenizer.Tokenizer, error) {
 	if path := cmp.Or(s.Tokenizer, s.Model); path != "" {
-		return tokenizer.OpenPathIn(roots, path)
+		return tokenizer.OpenPath(path)
 	}
 	return tokenizer.OpenFS(tiny.FS(), "embedded model")
 }
@@ -306,9 +299,9 @@ func (l *loader) skipUntuned() error {
 }
 
 // openCheckpoint opens the model in dir, or the embedded model if dir is empty.
-func openCheckpoint(roots fsutil.Roots, dir string) (*checkpoint.Model, error) {
+func openCheckpoint(dir string) (*checkpoint.Model, error) {
 	if dir == "" {
 		return tiny.Open()
 	}
-	return checkpoint.OpenModelIn(roots, dir)
+	return checkpoint.OpenModel(dir)
 }

@@ -2,15 +2,19 @@ package job_test
 
 import (
 	"bytes"
+	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
+	"testing/fstest"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator/internal/jobtest"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/modeltest"
 )
@@ -91,5 +95,37 @@ func TestLoadRefuses(t *testing.T) {
 				assert.ErrorContains(t, err, want)
 			}
 		})
+	}
+}
+
+// Such settings must fail before the state is allocated.
+func TestSettingsThatNeedTooMuchMemory(t *testing.T) {
+	s := jobtest.Settings()
+	j, err := job.Load(s, slog.New(slog.DiscardHandler))
+	require.NoError(t, err)
+	need := 2 * 12 * int64(j.Spec.Parameters)
+	t.Cleanup(job.SetFreeMemory(need))
+	_, err = job.Load(s, slog.New(slog.DiscardHandler))
+	assert.NoError(t, err, "with just enough memory")
+
+	job.SetFreeMemory(need - 1)
+	_, err = job.Load(s, slog.New(slog.DiscardHandler))
+	assert.ErrorContains(t, err, "a trainer state of ", "with a byte too little")
+}
+
+func TestLoadKeepsTheTokenizerForExport(t *testing.T) {
+	j := jobtest.Load(t, func(s *job.Settings) { s.Model = modeltest.Dir(t) })
+	isExported := func(name string) bool { return j.ExportedFiles[name] != nil }
+	assert.True(t, slices.ContainsFunc(tokenizer.Files(), isExported))
+}
+
+// Workers download these files, so one that only has a tokenizer's name must not be among them.
+func TestTokenizerFilesAreParsed(t *testing.T) {
+	for _, name := range tokenizer.Files() {
+		dir := fstest.MapFS{"tokenizer_config.json": {Data: []byte(`{"tokenizer_class":"ByT5Tokenizer"}`)}}
+		dir[name] = &fstest.MapFile{Data: []byte("PRIVATE KEY")}
+		files, err := tokenizer.ReadFiles(dir)
+		require.NoError(t, err, name)
+		assert.Nil(t, files[name], name)
 	}
 }

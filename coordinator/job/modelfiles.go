@@ -4,18 +4,19 @@ import (
 	"encoding/json"
 	"io/fs"
 	"maps"
+	"os"
 	"path/filepath"
 
 	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/internal/fault"
-	"github.com/dptune/dpt/internal/redact"
+	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/model/export"
 	"github.com/dptune/dpt/model/nn"
 	"github.com/dptune/dpt/model/tiny"
 )
 
-// readExportedFiles sets ExportedFiles while the job loads, so that its process runs their parsers
-// and they cannot be swapped later.
+// readExportedFiles sets ExportedFiles while the job loads, so that they cannot be swapped after
+// their parsers have accepted them.
 func (j *Job) readExportedFiles() (err error) {
 	if j.ModelPath == "" && !j.Spec.FineTunes() {
 		return nil // Workers have the embedded model.
@@ -23,7 +24,7 @@ func (j *Job) readExportedFiles() (err error) {
 
 	var dir fs.FS = tiny.FS()
 	if j.ModelPath != "" {
-		dir = j.Roots.DirFS(j.ModelPath)
+		dir = fsutil.DirFS(j.ModelPath)
 	}
 	j.ExportedFiles, err = tokenizer.ReadFiles(dir)
 	if err != nil {
@@ -44,14 +45,14 @@ func (j *Job) readExportedFiles() (err error) {
 func (l *loader) readAdapterFiles() error {
 	files, err := l.readTokenizerFiles()
 	if err != nil {
-		return redact.Contents("the tokenizer", err)
+		return err
 	}
 
 	if err := tokenizer.CheckOptions(l.Tokenizer, files[tokenizer.ConfigFile]); err != nil {
-		return redact.Contents("the tokenizer", err)
+		return err
 	}
 	l.tokenizerFiles = files
-	return redact.Contents("the tokenizer", export.MatchTokenizer(files, l.Tokenizer))
+	return export.MatchTokenizer(files, l.Tokenizer)
 }
 
 // readTokenizerFiles returns the files of the job's tokenizer in a new map.
@@ -77,13 +78,13 @@ func (l *loader) readTokenizerFiles() (map[string][]byte, error) {
 // chosenTokenizerDir returns Settings.Tokenizer as a directory, even if it is a file.
 func (l *loader) chosenTokenizerDir() (fs.FS, error) {
 	path := l.settings.Tokenizer
-	if info, err := l.Roots.Stat(path); err != nil {
+	if info, err := os.Stat(path); err != nil {
 		return nil, err
 	} else if info.IsDir() {
-		return l.Roots.DirFS(path), nil
+		return fsutil.DirFS(path), nil
 	}
 
-	data, err := fs.ReadFile(l.Roots.DirFS(filepath.Dir(path)), filepath.Base(path))
+	data, err := fs.ReadFile(fsutil.DirFS(filepath.Dir(path)), filepath.Base(path))
 	if err != nil {
 		return nil, err
 	}

@@ -32,7 +32,7 @@ func (r LogRecord) String() string {
 	return text
 }
 
-// ParseNotices decodes the JSON of [Info.Notices]. It returns nil if that is empty or invalid.
+// ParseNotices decodes the JSON of [Job.Notices]. It returns nil if that is empty or invalid.
 func ParseNotices(encoded []byte) []LogRecord {
 	var notices []LogRecord
 	if json.Unmarshal(encoded, &notices) != nil {
@@ -42,20 +42,19 @@ func ParseNotices(encoded []byte) []LogRecord {
 }
 
 // publicTextKeys lists the text attributes that a notice keeps. Any other may quote the job's
-// files, which a client is not allowed to read.
+// data, and job.json is often shared with people who may not read that.
 var publicTextKeys = []string{"task", "split", "column", "metrics", "characters", "share", "epochs"}
 
-// isPublic reports whether a client may see an attribute.
+// isPublic reports whether a notice keeps an attribute.
 func isPublic(attr slog.Attr) bool {
 	kind := attr.Value.Kind()
 	return kind == slog.KindInt64 || kind == slog.KindBool || slices.Contains(publicTextKeys, attr.Key)
 }
 
-// recordingHandler collects the records of one goroutine.
+// recordingHandler collects the records of one goroutine, with their public attributes.
 type recordingHandler struct {
-	records    *[]LogRecord
-	onlyPublic bool // onlyPublic omits the attributes for which isPublic is false.
-	attrs      []slog.Attr
+	records *[]LogRecord
+	attrs   []slog.Attr
 }
 
 func (recordingHandler) Enabled(context.Context, slog.Level) bool { return true }
@@ -69,7 +68,7 @@ func (h recordingHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
 func (h recordingHandler) Handle(_ context.Context, r slog.Record) error {
 	record := LogRecord{Level: r.Level, Message: r.Message}
 	for _, attr := range slices.Concat(h.attrs, slices.Collect(r.Attrs)) {
-		if attr.Key == "" || h.onlyPublic && !isPublic(attr) {
+		if attr.Key == "" || !isPublic(attr) {
 			continue
 		}
 		record.Attrs = append(record.Attrs, [2]string{attr.Key, attr.Value.String()})

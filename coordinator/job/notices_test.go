@@ -10,25 +10,27 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/dptune/dpt/coordinator/internal/jobtest"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/testutil"
 )
 
-// loadNotices loads a task in a process of its own, and returns its notices and the
-// coordinator's log.
-func loadNotices(t *testing.T, task dataset.TaskConfig, rows string) (notices, log string) {
-	data := t.TempDir()
-	testutil.WriteFile(t, filepath.Join(data, "train.csv"), []byte(rows))
+// settingsOf returns the settings of a job on the given rows.
+func settingsOf(t *testing.T, task dataset.TaskConfig, rows string) job.Settings {
+	s := jobtest.Settings()
+	s.Task = task.Name
+	s.TaskConfigs = []dataset.TaskConfig{task}
+	s.Data = t.TempDir()
+	s.Shots = 0
+	testutil.WriteFile(t, filepath.Join(s.Data, "train.csv"), []byte(rows))
+	return s
+}
 
+// loadNotices loads a task, and returns its notices and the coordinator's log.
+func loadNotices(t *testing.T, task dataset.TaskConfig, rows string) (notices, log string) {
 	var logged strings.Builder
-	cache, _ := pipeProcesses(&logged)
-	j, err := cache.Load(t.Context(), "id", "name", request(t, func(s *job.Settings) {
-		s.Task = task.Name
-		s.TaskConfigs = []dataset.TaskConfig{task}
-		s.Data = data
-		s.Shots = 0
-	}))
+	j, err := job.Load(settingsOf(t, task, rows), slog.New(slog.NewTextHandler(&logged, nil)))
 	require.NoError(t, err)
 	return fmt.Sprint(j.Notices), logged.String()
 }
@@ -43,25 +45,18 @@ func TestNoticesStateTheLengthAndTheWarnings(t *testing.T) {
 }
 
 func TestAStartedJobLoadsWithoutAdvice(t *testing.T) {
-	data := t.TempDir()
-	testutil.WriteFile(t, filepath.Join(data, "train.csv"), []byte("x,y\na,<unk>\nb,c\n"))
-	queued := request(t, func(s *job.Settings) {
-		s.Task = dataset.Custom
-		s.TaskConfigs = []dataset.TaskConfig{{Name: dataset.Custom, Source: "{x}", Answer: "y"}}
-		s.Data = data
-		s.Shots = 0
-	})
+	s := settingsOf(t, dataset.TaskConfig{Name: dataset.Custom, Source: "{x}", Answer: "y"}, "x,y\na,<unk>\nb,c\n")
+	var logged strings.Builder
+	logger := slog.New(slog.NewTextHandler(&logged, nil))
 
-	var committed []byte
-	for _, wantAdvice := range []bool{true, false} {
-		var logged strings.Builder
-		cache, _ := pipeProcesses(&logged)
-		cache.CommittedSpec = func(string) []byte { return committed }
-		j, err := cache.Load(t.Context(), "id", "name", queued)
-		require.NoError(t, err)
-		assert.Equal(t, wantAdvice, strings.Contains(logged.String(), "checked=2"), logged.String())
-		committed = j.Spec.Canonical()
-	}
+	_, err := job.Load(s, logger)
+	require.NoError(t, err)
+	require.Contains(t, logged.String(), "checked=2")
+
+	logged.Reset()
+	_, err = job.Reload(s, nil, logger)
+	require.NoError(t, err)
+	assert.NotContains(t, logged.String(), "checked=2")
 }
 
 func TestNoticesRevealNoLabel(t *testing.T) {

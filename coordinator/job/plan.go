@@ -65,8 +65,8 @@ func (p *planner) fork(s Settings, train *training) (*planner, error) {
 	return other, nil
 }
 
-// encoded is an example as workers receive it. Errors name it by its Id and reach remote clients,
-// so that is its location instead of id, which comes from the contents of a file.
+// encoded is an example as workers receive it. Errors name it by its Id, so that is its location
+// in a file instead of id, which the data may lack or repeat.
 type encoded struct {
 	*coordpb.Example
 	id string
@@ -102,36 +102,26 @@ type StepPlan struct {
 	Digest ids.Digest // Digest covers the step and each example's ID and tokens.
 }
 
-// plan returns the batch of step t. It fails if that has more than limit tokens and limit is not 0.
-func (p *planner) plan(t ids.Step, limit int) (*StepPlan, error) {
+// plan returns the batch of step t.
+func (p *planner) plan(t ids.Step) *StepPlan {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
 	if t == 1 && p.fit != nil {
-		if limit > 0 && p.fit.Tokens+exampleTokens*len(p.fit.IDs) > limit {
-			return nil, errTooLarge("the training split", limit, "set --shots, or give the coordinator more memory")
-		}
-		return p.fit, nil
+		return p.fit
 	}
 
-	limit = min(limit, maxBatchTokens)
-	tokens := 0
 	p.cache.seek(t)
 	epoch, groups := p.sampler.Step(int64(t) - 1)
 	batches := make([][]encoded, len(groups))
 	for i, group := range groups {
 		for _, at := range group {
-			e := p.take(at)
-			tokens += len(e.Source) + len(e.Target)
-			if limit > 0 && tokens > limit {
-				return nil, errTooLarge("the batch", limit, "lower --batch-size or --max-source-length")
-			}
-			batches[i] = append(batches[i], e)
+			batches[i] = append(batches[i], p.take(at))
 		}
 	}
 
 	p.prefetch(t)
-	return p.assemble(t, epoch, batches), nil
+	return p.assemble(t, epoch, batches)
 }
 
 // assemble returns the plan with the given micro-batches. epoch counts from 0.

@@ -31,6 +31,9 @@ func (c *tokenCache) seek(t ids.Step) {
 	c.step = t
 }
 
+// exampleTokens is the memory of a tokenized example apart from its tokens, in units of a token.
+const exampleTokens = 48
+
 // size returns the memory of an example in units of a token.
 func (e encoded) size() int { return exampleTokens + len(e.id)/4 + cap(e.Source) + cap(e.Target) }
 

@@ -54,7 +54,6 @@ func TestTokenCacheIsBoundedAndKeepsTheBatches(t *testing.T) {
 func TestPastPlansDoNotDisturbTheTraining(t *testing.T) {
 	j := groupedJob(t, maxCachedTokens)
 	j.pastPlanner = groupedJob(t, maxCachedTokens).planner
-	h := j.Handle()
 	j.Plan(32)
 
 	reads := 0
@@ -64,10 +63,8 @@ func TestPastPlansDoNotDisturbTheTraining(t *testing.T) {
 		return read(i)
 	}
 	for step := ids.Step(33); step <= 50; step++ {
-		_, err := h.Plan(t.Context(), step)
-		require.NoError(t, err)
-		past, err := h.PastPlan(t.Context(), step-32)
-		require.NoError(t, err)
+		j.Plan(step)
+		past := j.PastPlan(step - 32)
 		assert.Equal(t, groupedJob(t, 0).Plan(step-32).Digest, past.Digest, "step %d", step-32)
 	}
 	assert.LessOrEqual(t, reads, (18+16)*4, "want 18 batches, and the rest of the first window")

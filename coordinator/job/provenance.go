@@ -53,7 +53,7 @@ func recordTraining(metadata map[string]string, spec Spec, task dataset.Task) {
 }
 
 // savedOptimizer returns the optimizer of the adapter at path, or nil if it is unknown.
-func savedOptimizer(roots fsutil.Roots, path string, metadata map[string]string) *SavedOptimizer {
+func savedOptimizer(path string, metadata map[string]string) *SavedOptimizer {
 	if rate, err := strconv.ParseFloat(metadata[rateKey], 64); err == nil {
 		headRate, _ := strconv.ParseFloat(metadata[headRateKey], 64) // It is zero if the entry is absent.
 		return &SavedOptimizer{Name: cmp.Or(metadata[optimizerKey], optim.AdamW), LR: rate, HeadLR: headRate}
@@ -61,7 +61,7 @@ func savedOptimizer(roots fsutil.Roots, path string, metadata map[string]string)
 
 	// Before version 0.8, only the adapter's run recorded it.
 	var run struct{ Settings Spec }
-	data, err := fs.ReadFile(roots.DirFS(filepath.Dir(path)), "job.json")
+	data, err := fs.ReadFile(fsutil.DirFS(filepath.Dir(path)), "job.json")
 	if err != nil || json.Unmarshal(data, &run) != nil {
 		return nil
 	}

@@ -10,26 +10,24 @@ import (
 	"strings"
 
 	"github.com/dptune/dpt/dataset"
-	"github.com/dptune/dpt/internal/fsutil"
-	"github.com/dptune/dpt/internal/redact"
 	"github.com/dptune/dpt/internal/setting"
 	"github.com/dptune/dpt/model/tiny"
 )
 
 // OpenSplit returns the file system and the task with which package dataset reads a split of the
-// job's data. Nil roots allow any path.
-func (s Settings) OpenSplit(roots fsutil.Roots, task dataset.Task, split string) (fs.FS, dataset.Task, error) {
+// job's data.
+func (s Settings) OpenSplit(task dataset.Task, split string) (fs.FS, dataset.Task, error) {
 	isValidation := split == "val" || split == "validation"
 	if s.ValData == "" || !isValidation {
-		fsys, err := dataset.OpenDirIn(roots, s.Data)
+		fsys, err := dataset.OpenDir(s.Data)
 		return fsys, task, err
 	}
 	if !dataset.IsDataFile(s.ValData) {
-		fsys, err := dataset.OpenDirIn(roots, s.ValData)
+		fsys, err := dataset.OpenDir(s.ValData)
 		return fsys, task.InDirectory(), err
 	}
 
-	fsys, err := dataset.OpenDirIn(roots, filepath.Dir(s.ValData))
+	fsys, err := dataset.OpenDir(filepath.Dir(s.ValData))
 	if err == nil {
 		task, _ = task.WholeFile(fsys, filepath.Base(s.ValData), "val")
 	}
@@ -75,17 +73,17 @@ func (s Settings) LoadTraining(name string, template dataset.Template) (*dataset
 	if err != nil {
 		return nil, err
 	}
-	return s.loadTraining(nil, task, template)
+	return s.loadTraining(task, template)
 }
 
-func (s Settings) loadTraining(roots fsutil.Roots, task dataset.Task, t dataset.Template) (*dataset.Training, error) {
-	fsys, err := dataset.OpenDirIn(roots, s.Data)
+func (s Settings) loadTraining(task dataset.Task, t dataset.Template) (*dataset.Training, error) {
+	fsys, err := dataset.OpenDir(s.Data)
 	if err != nil {
 		return nil, err
 	}
 	train, err := dataset.LoadTraining(fsys, task, t)
 	if err != nil || s.Shots == 0 {
-		return train, redact.Contents(fmt.Sprintf("split train of %s in %s", task.Name(), s.Data), err)
+		return train, err
 	}
 	return train.KShot(s.Shots, s.Seed)
 }

@@ -14,7 +14,6 @@ import (
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/internal/parallel"
-	"github.com/dptune/dpt/internal/redact"
 	"github.com/dptune/dpt/model/objective"
 )
 
@@ -24,7 +23,7 @@ func (j *Job) checkTokens(s Settings, t *training, logger *slog.Logger) error {
 	defer j.findings.Flush(logger)
 	for _, o := range t.objectives {
 		if err := o.CheckLabels(); err != nil {
-			return redact.Contents("the task's list of labels", err)
+			return err
 		}
 	}
 

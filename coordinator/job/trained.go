@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/model/adapter"
 )
 
@@ -32,8 +31,8 @@ func (t *Trained) initialParts() (digest, loraTargets string, _ error) {
 // inheritedTokenization returns the tokenizer of the initial adapter. A trained job's own adapter
 // records the same one. If both are gone, it is usually the model's; the spec's digest shows that.
 func (l *loader) inheritedTokenization() (adapter.Tokenization, error) {
-	read := func(roots fsutil.Roots, path string) (adapter.Tokenization, error) {
-		saved, err := adapter.ReadIn(roots, path)
+	read := func(path string) (adapter.Tokenization, error) {
+		saved, err := adapter.Read(path)
 		if err != nil {
 			return adapter.Tokenization{}, err
 		}
@@ -45,12 +44,12 @@ func (l *loader) inheritedTokenization() (adapter.Tokenization, error) {
 	}
 
 	if l.trained == nil {
-		return read(l.Roots, l.settings.Init)
+		return read(l.settings.Init)
 	}
-	if own, err := read(nil, l.trained.Dir); err == nil {
+	if own, err := read(l.trained.Dir); err == nil {
 		return own, nil
 	}
-	if initial, err := read(l.Roots, l.settings.Init); err == nil {
+	if initial, err := read(l.settings.Init); err == nil {
 		return initial, nil
 	}
 	return adapter.Tokenization{Tokenizer: l.Tokenizer}, nil

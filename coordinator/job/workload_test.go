@@ -40,11 +40,11 @@ func TestPeriodicEvaluationsCountsTheDueSteps(t *testing.T) {
 				spec.Steps = steps
 				spec.EvalEvery = every
 				spec.StepsPerEpoch = 4
-				info := job.Info{Spec: spec}
+				j := job.Job{Spec: spec}
 
 				var due int64
 				for step := range ids.Step(steps + 1) {
-					if info.EvalDue(step) {
+					if j.EvalDue(step) {
 						due++
 					}
 				}

@@ -1,7 +1,6 @@
 package outputs
 
 import (
-	"cmp"
 	"encoding/json"
 
 	"github.com/dptune/dpt/coordinator/internal/fsm"
@@ -19,7 +18,7 @@ type JobFile struct {
 	JobID         string   `json:"job_id"`
 	Version       string   `json:"version"`
 	Settings      job.Spec `json:"settings"`
-	Status        string   `json:"status"` // One of running, stopped, finished, failed or cancelled.
+	Status        string   `json:"status"` // One of running, stopped, finished or failed.
 	Finished      bool     `json:"finished"`
 	Failure       string   `json:"failure,omitempty"`       // The reason for a permanent failure.
 	FailedStep    int64    `json:"failed_step,omitempty"`   // The step that was being trained or evaluated then.
@@ -52,20 +51,10 @@ type JobFile struct {
 	MixedFrom int64  `json:"mixed_numerics_from_step,omitempty"`
 	// Notices lists what loading the job has logged; see job.ParseNotices.
 	Notices json.RawMessage `json:"notices,omitempty"`
-	// Request holds the settings from which a standalone job can be resumed.
+	// Request holds the settings from which the job can be resumed.
 	Request *job.Settings `json:"request,omitempty"`
-	// Submitted holds the settings of a queue's job instead, which only its queue can resume.
-	Submitted *job.Settings `json:"submitted,omitempty"`
 	// Flags holds the resolved flags of the coordinator that wrote the file.
 	Flags map[string]string `json:"flags,omitempty"`
-}
-
-// Chosen returns the settings from which the job was loaded, or nil if f is nil or lacks them.
-func (f *JobFile) Chosen() *job.Settings {
-	if f == nil {
-		return nil
-	}
-	return cmp.Or(f.Request, f.Submitted)
 }
 
 // IsRecorded reports whether dir contains all outputs of an ended job. It relies on job.json being

@@ -16,7 +16,6 @@ import (
 	"github.com/dptune/dpt/coordinator/internal/fsm"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/fsutil"
-	"github.com/dptune/dpt/internal/redact"
 )
 
 // EvalProto converts an evaluation to its gRPC representation.
@@ -40,7 +39,6 @@ func EvalLineOf(e *coordpb.JobEvaluation) EvalLine {
 func Status(s *fsm.Summary) *coordpb.Job {
 	j := &coordpb.Job{
 		Id:         s.ID,
-		Name:       s.Name,
 		Status:     string(s.Status),
 		Reason:     cmp.Or(s.Reason, s.StoppedEarly()),
 		Step:       int64(s.Step),
@@ -50,8 +48,6 @@ func Status(s *fsm.Summary) *coordpb.Job {
 		Majority:   s.Baselines.Majority,
 		Untuned:    s.Baselines.Untuned,
 		Notices:    s.Notices,
-
-		ExtensionRefused: s.Status == fsm.Finished && s.ResumedAs != "" && s.Reason != "",
 	}
 
 	var spec job.Spec
@@ -70,13 +66,10 @@ func Status(s *fsm.Summary) *coordpb.Job {
 	return j
 }
 
-// Unstarted returns the status of a job of which nothing is known yet.
-func Unstarted() *coordpb.Job { return Status(&fsm.Summary{Status: fsm.Waiting}) }
-
 // summary returns the summary that the raft log had when the file was written.
 func (f *JobFile) summary(evaluations []EvalLine) *fsm.Summary {
 	s := &fsm.Summary{
-		Queued:      fsm.Queued{ID: f.JobID, Name: f.JobID},
+		ID:          f.JobID,
 		Status:      fsm.Status(f.Status),
 		Reason:      cmp.Or(f.Failure, f.StoppedEarly),
 		Step:        ids.Step(f.Step),
@@ -216,7 +209,7 @@ func ReadEvaluations(dir string) (list []EvalLine, err error) {
 	for dec.More() {
 		var l EvalLine
 		if err := dec.Decode(&l); err != nil {
-			return nil, redact.Contents(path, fmt.Errorf("%s: %w", path, err))
+			return nil, fmt.Errorf("%s: %w", path, err)
 		}
 		list = append(list, l)
 	}

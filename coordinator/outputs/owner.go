@@ -19,7 +19,6 @@ import (
 	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/internal/owned"
-	"github.com/dptune/dpt/internal/redact"
 )
 
 // The outputs in a directory belong to the job named in its job.json, and all other files to the
@@ -64,13 +63,13 @@ func written(dir string) owned.Dir { return owned.In(dir, "run") }
 var journals = []string{"tensorboard/" + tensorboard.FileName, "metrics.jsonl"}
 
 // namesOf returns all outputs of a job.
-func namesOf(j *job.Handle) []string {
+func namesOf(j *job.Job) []string {
 	return slices.Concat(journals, []string{"job.json", "eval.jsonl", "trainer_state.json"}, j.Results)
 }
 
 // CheckFiles returns an [*owned.ForeignError] if one of the job's outputs would replace a file in
 // dir that no run has written.
-func CheckFiles(dir string, j *job.Handle) error {
+func CheckFiles(dir string, j *job.Job) error {
 	return written(dir).Check(namesOf(j)...)
 }
 
@@ -121,7 +120,7 @@ func ReadJobFile(dir string) (*JobFile, error) {
 	f := new(JobFile)
 	if err := json.Unmarshal(data, f); err != nil {
 		err = fmt.Errorf("%s does not describe a run of dpt: %w; move it away, or use another directory", path, err)
-		return nil, fault.Permanent(redact.Contents(path, err))
+		return nil, fault.Permanent(err)
 	}
 	return f, nil
 }

@@ -16,7 +16,10 @@ import (
 // An output directory has one writer and one job. Another job is rejected unless it overwrites, and
 // stale temporary files are removed.
 func TestOutputDirectoryBelongsToOneJob(t *testing.T) {
-	j := jobtest.Load(t, func(*job.Settings) {})
+	owner := jobtest.Load(t, func(*job.Settings) {})
+	owner.ID = "a"
+	other := jobtest.Load(t, func(*job.Settings) {})
+	other.ID = "b"
 	o := &Options{Dir: t.TempDir()}
 	files := map[string]string{
 		"metrics.jsonl":                     `{"step":1,"loss":1}` + "\n",
@@ -51,22 +54,22 @@ func TestOutputDirectoryBelongsToOneJob(t *testing.T) {
 		}
 	}
 
-	_, err := openWriter(o, j.Handle(), "b", 1)
+	_, err := openWriter(o, other, 1)
 	assert.ErrorContains(t, err, "(a, task cb, finished at step 1)",
 		"different job, want an error that names the first job")
 
 	expect("another job", func(string) bool { return true })
 
-	w, err := openWriter(o, j.Handle(), "a", 1)
+	w, err := openWriter(o, owner, 1)
 	require.NoError(t, err)
 	whole := func(name string) bool { return !strings.Contains(name, "1234567890") }
 	expect("the same job", whole)
-	_, err = openWriter(o, j.Handle(), "a", 1)
+	_, err = openWriter(o, owner, 1)
 	assert.ErrorIs(t, err, errInUse, "a second writer")
 	require.NoError(t, w.close())
 
 	o.Overwrite = true
-	w, err = openWriter(o, j.Handle(), "b", 1)
+	w, err = openWriter(o, other, 1)
 	require.NoError(t, err)
 	defer w.close()
 	assert.Zerof(t, w.last, "%d steps of the previous job were attributed to the new one", w.last)

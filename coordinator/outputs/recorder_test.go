@@ -15,21 +15,21 @@ func TestRecorderReadsTheDataOnlyIfItMust(t *testing.T) {
 	j := jobtest.Load(t, func(*job.Settings) {})
 	plan := j.Plan(1)
 	current := fsm.StepRecord{Step: 1, Tokens: 1, Seconds: 1, Epoch: plan.Epoch, BatchTokens: int64(plan.Tokens)}
-	withoutData := &job.Handle{Info: &j.Info} // Any call for a batch panics.
+	withoutData := &job.Job{Spec: j.Spec, Results: j.Results} // Any call for a batch panics.
 
 	for name, test := range map[string]struct {
 		record   fsm.StepRecord
-		handle   *job.Handle
+		job      *job.Job
 		examples []string
 	}{
 		"a current record": {current, withoutData, nil},
-		"logged examples":  {current, j.Handle(), plan.IDs},
+		"logged examples":  {current, j, plan.IDs},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := &recorder{job: test.handle, work: t.Context()}
+			r := &recorder{job: test.job}
 			r.opts = Options{Dir: t.TempDir(), LogExamples: test.examples != nil}
 			var err error
-			r.writer, err = openWriter(&r.opts, r.job, "job", 1)
+			r.writer, err = openWriter(&r.opts, r.job, 1)
 			require.NoError(t, err)
 			defer r.writer.close()
 			require.NoError(t, r.recordSteps([]fsm.StepRecord{test.record}, false))

@@ -48,7 +48,7 @@ func (r *recorder) refreshAdapter() error {
 	var best result
 	found := r.view(func(m *fsm.Machine) { best, _ = resultsOf(m) })
 	if !found {
-		return errCompacted
+		return ErrSuperseded
 	}
 
 	due := best.evaluation != nil || r.writer.adapterStep < 0 || r.stopping
@@ -58,7 +58,7 @@ func (r *recorder) refreshAdapter() error {
 	}
 
 	err := r.replaceResults(func() error { return r.export(best, false) })
-	if errors.Is(err, errTooSlow) || errors.Is(err, blobs.ErrCorrupt) || errors.Is(err, blobs.ErrMissing) {
+	if errors.Is(err, blobs.ErrCorrupt) || errors.Is(err, blobs.ErrMissing) {
 		r.opts.Logger.Warn("best adapter not written yet", "step", best.step, "reason", err)
 		return nil
 	}
@@ -81,7 +81,7 @@ func (r *recorder) writeResults(ctx context.Context) error {
 		var best, last result
 		found := r.view(func(m *fsm.Machine) { best, last = resultsOf(m) })
 		if !found {
-			return errCompacted
+			return ErrSuperseded
 		}
 
 		if !r.opts.Blobs.Has(best.blob) || !r.opts.Blobs.Has(last.blob) {
@@ -114,9 +114,6 @@ func (r *recorder) replaceResults(write func() error) error {
 		return err
 	}
 	err := write()
-	if errors.Is(err, errTooSlow) {
-		return err // An abandoned export may still replace a file, which would then look like an edit.
-	}
 	return cmp.Or(err, r.writer.files.Seal(r.job.Results...))
 }
 
@@ -128,7 +125,7 @@ func (r *recorder) export(from result, final bool) error {
 	e.Facts, err = from.scores.facts(r.job.Spec, from.step)
 	err = cmp.Or(errParams, err)
 	if err == nil {
-		err = r.job.Export(r.work, e)
+		err = r.job.Export(e)
 	}
 	if err == nil && !final {
 		r.writer.adapterStep = from.step

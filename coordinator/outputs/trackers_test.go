@@ -59,7 +59,7 @@ func TestTrackersFollowTheLog(t *testing.T) {
 		{committed: 2, to: 4, evaluations: 2},
 		{committed: 4, to: 6, evaluations: 3},
 	} {
-		w, err := openWriter(&Options{Dir: dir}, j.Handle(), "job", run.committed)
+		w, err := openWriter(&Options{Dir: dir}, j, run.committed)
 		require.NoError(t, err)
 		for s := w.last + 1; s <= run.to; s++ {
 			r := fsm.StepRecord{Step: s, LossSum: loss(s), Tokens: 1, Seconds: 1, Workers: 3, LearningRate: 0.25}

@@ -22,7 +22,7 @@ import (
 type writer struct {
 	dir         string
 	files       owned.Dir
-	job         *job.Handle
+	job         *job.Job
 	metrics     *os.File
 	size        int64    // The length of metrics.jsonl through its last complete line.
 	last        ids.Step // The step of that line, or 0.
@@ -33,7 +33,7 @@ type writer struct {
 
 // openWriter claims the output directory and truncates metrics.jsonl to the complete lines of
 // committed steps. The caller appends the steps after w.last.
-func openWriter(o *Options, j *job.Handle, jobID string, committed ids.Step) (_ *writer, err error) {
+func openWriter(o *Options, j *job.Job, committed ids.Step) (_ *writer, err error) {
 	dir := o.Dir
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, fmt.Errorf("output directory: %w", err)
@@ -57,7 +57,7 @@ func openWriter(o *Options, j *job.Handle, jobID string, committed ids.Step) (_ 
 	if err != nil {
 		return nil, fmt.Errorf("output directory %s: %w", dir, err)
 	}
-	if err := w.takeOver(jobID, o.Overwrite); err != nil {
+	if err := w.takeOver(j.ID, o.Overwrite); err != nil {
 		return nil, err
 	}
 
@@ -230,9 +230,6 @@ func (w *writer) writeJobFile(m *fsm.Machine, o *Options, stopping bool) error {
 		MixedFrom:     int64(m.MixedFrom()),
 	}
 
-	if s, err := job.ParseRequest(m.Request().Request); err == nil { // The log lacks a standalone job's.
-		jobFile.Submitted = &s
-	}
 	jobFile.UntunedEvaluation = m.Untuned()
 	jobFile.EvalRowsDigest = w.job.EvalRowsDigest
 	if epochs := m.Epochs(); len(epochs) > 0 {

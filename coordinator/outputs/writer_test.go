@@ -56,7 +56,7 @@ func TestMetricsFileFollowsTheLog(t *testing.T) {
 			dir := t.TempDir()
 			require.NoError(t, written(dir).Reserve("metrics.jsonl"))
 			require.NoError(t, os.WriteFile(filepath.Join(dir, "metrics.jsonl"), []byte(c.file), 0o644))
-			o, err := openWriter(&Options{Dir: dir}, j.Handle(), "job", c.committed)
+			o, err := openWriter(&Options{Dir: dir}, j, c.committed)
 			require.NoError(t, err)
 			defer o.close()
 			for _, r := range c.recent {

@@ -3,9 +3,6 @@ package resolver
 import (
 	"context"
 	"errors"
-	"fmt"
-	"os"
-	"path/filepath"
 	"strings"
 
 	"github.com/dptune/dpt/coordinator/job"
@@ -24,26 +21,16 @@ func (l Loader) inferTask(ctx context.Context, request Request, measureLanguage 
 		return nil, errors.New("the request has both columns and a task; set the columns in the task config")
 	}
 
+	if err := request.Columns.Check(); err != nil {
+		return nil, err
+	}
+
 	query := job.DataQuery{
 		Path:            request.Data,
 		Config:          request.Columns.taskConfig(),
-		Explicit:        request.Columns.Dialect.Explicit,
 		Classify:        request.Columns.Label != "",
 		HasVal:          request.ValData != "",
 		MeasureLanguage: measureLanguage,
-	}
-	invalid := request.Columns.Check()
-
-	// The coordinator's copy is the one that trains, and one at the same path here may differ from it.
-	if l.InspectRemote != nil && !hub.IsDataURL(request.Data) && (invalid == nil || !query.NamesColumns()) {
-		task, err := l.inferRemotely(ctx, query)
-		if _, unreadable := os.Stat(request.Data); err == nil || unreadable != nil {
-			return task, err
-		}
-		// The coordinator's errors may not quote the data, so the copy here explains a mistake better.
-	}
-	if invalid != nil {
-		return nil, invalid
 	}
 
 	data, _ := query.Split()
@@ -51,30 +38,7 @@ func (l Loader) inferTask(ctx context.Context, request Request, measureLanguage 
 	if err != nil {
 		return nil, err
 	}
-	return job.InferTask(nil, dir, query, l.logger())
-}
-
-// inferRemotely asks the coordinator to infer a task, and logs its warnings.
-func (l Loader) inferRemotely(ctx context.Context, query job.DataQuery) (_ *ColumnTask, err error) {
-	data, _ := query.Split()
-	query.Path, err = filepath.Abs(query.Path)
-	if err != nil {
-		return nil, err
-	}
-
-	description, err := l.InspectRemote(ctx, job.Files{Data: &query})
-	if err != nil {
-		return nil, fmt.Errorf("read the data on the coordinator's machine: %w", err)
-	}
-	if description.Task == nil {
-		return nil, errors.New("the coordinator cannot describe data; upgrade it to this version")
-	}
-
-	for _, notice := range description.Notices {
-		notice.Log(ctx, l.logger())
-	}
-	description.Task.Data = data
-	return description.Task, nil
+	return job.InferTask(dir, query, l.logger())
 }
 
 func (l Loader) findData(ctx context.Context, data string) (dir string, err error) {

@@ -3,7 +3,6 @@ package resolver
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -19,10 +18,10 @@ import (
 	"github.com/dptune/dpt/model/prompt"
 )
 
-// Load resolves a request on this machine, and logs a warning for each choice that has no effect.
+// Load resolves a request, and logs a warning for each choice that has no effect.
 // It downloads only the configuration of a model on the hub. logger may be nil.
 //
-// Pass the result to train.Run or to client.Client.Submit.
+// Pass the result to train.Run.
 func Load(ctx context.Context, request Request, logger *slog.Logger) (job.Settings, error) {
 	resolved, err := Loader{Logger: logger}.Load(ctx, request)
 	if err != nil {
@@ -31,16 +30,13 @@ func Load(ctx context.Context, request Request, logger *slog.Logger) (job.Settin
 	return resolved.Settings, nil
 }
 
-// Loader reads the [Inputs] of a request. The zero value reads them on this machine.
+// Loader reads the [Inputs] of a request. The zero value is ready to use.
 type Loader struct {
 	// Logger receives warnings about the data. If it is nil, nothing is logged.
 	Logger *slog.Logger
 	// FindData returns the directory of a hub.DataURL, and any other path unchanged. It defaults to
 	// [hub.LocateData].
 	FindData func(ctx context.Context, data string, tasks []string) (dir string, err error)
-	// InspectRemote, if set, describes a model or an adapter that is unavailable on this machine, and
-	// any data that is not on the hub. Set it to client.Client.Inspect for a job of a queue.
-	InspectRemote func(ctx context.Context, files job.Files) (job.Description, error)
 	// WarnUnused reports a choice that has no effect. By default, Logger receives a warning.
 	WarnUnused func(name, reason string)
 	// Continued, if set, returns the settings of the trained run that a request for the task continues,
@@ -96,7 +92,7 @@ func (l Loader) Load(ctx context.Context, request Request) (*Resolved, error) {
 		l.logger().Info("selected a sentence encoder; pass --model to use another",
 			"model", model.value, "reason", model.source)
 	}
-	description, err := l.inspect(ctx, job.Files{Model: model.value})
+	description, err := job.InspectModel(ctx, model.value, l.logger())
 	if err != nil {
 		return nil, &ModelError{Model: model.value, Err: err}
 	}
@@ -166,8 +162,8 @@ func (l Loader) initialAdapter(ctx context.Context, name, task string) (*job.Sav
 	if run != nil && run.InitialAdapter != nil && filepath.Clean(run.InitialAdapter.Name) == filepath.Clean(name) {
 		recorded := *run.InitialAdapter
 		recorded.Path = run.Init
-		now, err := job.Inspect(ctx, nil, job.Files{Adapter: run.Init}, l.logger())
-		if err == nil && now.Adapter.Digest != recorded.Digest {
+		now, err := job.InspectAdapter(run.Init)
+		if err == nil && now.Digest != recorded.Digest {
 			l.logger().Warn("the initial adapter has changed since this run started from it; the run continues, "+
 				"so pass --overwrite to start from the new one", "init", name)
 		}
@@ -178,46 +174,16 @@ func (l Loader) initialAdapter(ctx context.Context, name, task string) (*job.Sav
 	if err != nil {
 		return nil, fmt.Errorf("initial adapter: %w", err)
 	}
-	description, err := l.inspect(ctx, job.Files{Adapter: path})
+	saved, err := job.InspectAdapter(path)
 	if err != nil {
 		return nil, &AdapterError{err}
 	}
-	if description.Adapter.FineTuned {
+	if saved.FineTuned {
 		const want = "an adapter, but it is a fine-tuned model; pass it as the model"
 		return nil, &setting.Error{Name: "init", Found: path, Want: want}
 	}
-	description.Adapter.Name = name
-	return description.Adapter, nil
-}
-
-// inspect describes files on this machine or, if they are unavailable here, on the coordinator's.
-func (l Loader) inspect(ctx context.Context, files job.Files) (job.Description, error) {
-	description, err := job.Inspect(ctx, nil, files, l.logger())
-	if !job.IsUnavailable(err) || l.InspectRemote == nil || ctx.Err() != nil {
-		return description, err
-	}
-
-	var errModel, errAdapter error
-	if files.Model != "" && !hub.IsName(files.Model) {
-		files.Model, errModel = filepath.Abs(files.Model)
-	}
-	if files.Adapter != "" {
-		files.Adapter, errAdapter = filepath.Abs(files.Adapter)
-	}
-	if err := errors.Join(errModel, errAdapter); err != nil {
-		return job.Description{}, err
-	}
-
-	description, err = l.InspectRemote(ctx, files)
-	if err != nil {
-		name := cmp.Or(files.Model, files.Adapter)
-		err = fmt.Errorf("%s is unavailable on this machine; on the coordinator's: %w", name, err)
-		if hub.IsName(files.Model) {
-			err = fmt.Errorf("%w; %s", err, hub.RemoteDirectoryAdvice)
-		}
-		return job.Description{}, err
-	}
-	return description, nil
+	saved.Name = name
+	return saved, nil
 }
 
 // readTasks replaces the task config files in the request with their contents, and verifies that

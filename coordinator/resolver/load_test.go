@@ -1,19 +1,14 @@
 package resolver_test
 
 import (
-	"context"
-	"io/fs"
-	"log/slog"
 	"net/http"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/resolver"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/hub"
@@ -66,54 +61,6 @@ func TestUnreadableConfigIsAnError(t *testing.T) {
 		assert.ErrorAs(t, err, &unreadable, model)
 		assert.ErrorContains(t, err, model)
 	}
-}
-
-func TestFilesOfAnotherMachineAreInspectedThere(t *testing.T) {
-	elsewhere := filepath.Join(t.TempDir(), "missing")
-	_, err := resolver.Load(t.Context(), resolver.Request{Model: elsewhere}, nil)
-	require.ErrorIs(t, err, fs.ErrNotExist)
-
-	loader := resolver.Loader{InspectRemote: func(_ context.Context, files job.Files) (job.Description, error) {
-		assert.Equal(t, job.Files{Model: elsewhere}, files)
-		return job.Description{Family: job.Encoder}, nil
-	}}
-	s, err := loader.Load(t.Context(), resolver.Request{Model: elsewhere, Data: "data"})
-	require.NoError(t, err)
-	assert.Equal(t, "head", s.Method)
-}
-
-func TestCoordinatorsDataDefinesTheTask(t *testing.T) {
-	there := filepath.Join(t.TempDir(), "data.csv")
-	testutil.WriteFile(t, there, []byte("text,label\n"+strings.Repeat("good,yes\nbad,no\n", 10)))
-	request := resolver.Request{
-		Model: encoderDir, Data: there, Columns: &resolver.Columns{Text: []string{"text"}, Label: "label"},
-	}
-	want, err := resolver.Load(t.Context(), request, nil)
-	require.NoError(t, err)
-
-	loader := resolver.Loader{InspectRemote: func(ctx context.Context, files job.Files) (job.Description, error) {
-		files.Data.Path = there
-		return job.Inspect(ctx, nil, files, slog.New(slog.DiscardHandler))
-	}}
-	want.Data = t.TempDir()
-	request.Data = filepath.Join(want.Data, "data.csv")
-	got, err := loader.Load(t.Context(), request)
-	require.NoError(t, err)
-	assert.Equal(t, want, got.Settings, "the client has no copy")
-
-	testutil.WriteFile(t, request.Data, []byte("text,label\n"+strings.Repeat("good,up\nbad,down\n", 10)))
-	got, err = loader.Load(t.Context(), request)
-	require.NoError(t, err)
-	assert.Equal(t, want, got.Settings, "the client has an outdated copy")
-}
-
-func TestRelativePathOfAnotherMachineIsExplained(t *testing.T) {
-	serveEncoder(t)
-	loader := resolver.Loader{InspectRemote: func(context.Context, job.Files) (job.Description, error) {
-		return job.Description{}, fs.ErrNotExist
-	}}
-	_, err := loader.Load(t.Context(), resolver.Request{Model: "models/t5"})
-	assert.ErrorContains(t, err, "pass its absolute path")
 }
 
 func TestDataOnTheHub(t *testing.T) {

@@ -69,7 +69,7 @@ func initialAdapter(t *testing.T, method, layers string) adapter.File {
 	require.NoError(t, err)
 
 	dir := t.TempDir()
-	require.NoError(t, j.Handle().Export(t.Context(), job.Export{Dir: dir, Params: j.Initial.Params, Final: true}))
+	require.NoError(t, j.Export(job.Export{Dir: dir, Params: j.Initial.Params, Final: true}))
 	file, err := adapter.Read(filepath.Join(dir, adapter.FinalFileName))
 	require.NoError(t, err)
 	return file

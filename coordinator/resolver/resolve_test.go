@@ -212,8 +212,7 @@ func TestPaperRecipe(t *testing.T) {
 	s.MetricForBest = "bleu"
 	_, err := job.Load(s, slog.New(slog.DiscardHandler))
 	assert.ErrorContains(t, err, "f1_macro", "the error lists the task's metrics")
-	_, err = s.Request()
-	assert.ErrorContains(t, err, "f1_macro", "the same error precedes the job's submission")
+	assert.ErrorContains(t, s.Validate(), "f1_macro", "the same error precedes any download")
 }
 
 func TestEncoderRecipe(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -57,18 +58,15 @@ func Open(dir string) (Tokenizer, error) {
 }
 
 // OpenPath is Open for a directory and OpenFile for a file.
-func OpenPath(path string) (Tokenizer, error) { return OpenPathIn(nil, path) }
-
-// OpenPathIn is like [OpenPath], but reads only below the root directories, unless they are nil.
-func OpenPathIn(roots fsutil.Roots, path string) (Tokenizer, error) {
-	info, err := roots.Stat(path)
+func OpenPath(path string) (Tokenizer, error) {
+	info, err := os.Stat(path)
 	if err != nil {
 		return nil, fmt.Errorf("open tokenizer: %w", err)
 	}
 	if info.IsDir() {
-		return OpenFS(roots.DirFS(path), path)
+		return OpenFS(fsutil.DirFS(path), path)
 	}
-	return openFileIn(roots, path)
+	return OpenFile(path)
 }
 
 // OpenFS is like Open for a file system. name is used in error messages.
@@ -157,14 +155,12 @@ func HasVocabulary(fsys fs.FS) bool {
 
 // OpenFile reads a spiece.model or tokenizer.json, detecting the format from its contents. A
 // spiece.model gets T5's 100 sentinels.
-func OpenFile(path string) (Tokenizer, error) { return openFileIn(nil, path) }
-
-func openFileIn(roots fsutil.Roots, path string) (Tokenizer, error) {
+func OpenFile(path string) (Tokenizer, error) {
 	dir, file := filepath.Split(path)
 	if dir == "" {
 		dir = "."
 	}
-	data, err := readFile(roots.DirFS(dir), file)
+	data, err := readFile(fsutil.DirFS(dir), file)
 	if err != nil {
 		return nil, fmt.Errorf("open tokenizer %s: %w", path, err)
 	}

@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-
-	"github.com/dptune/dpt/internal/redact"
 )
 
 // The classes of Transformers let options in tokenizer_config.json override tokenizer.json. This
@@ -182,9 +180,9 @@ func CheckOptions(t Tokenizer, configJSON []byte) error {
 	}
 
 	if options := c.unsupportedOptions(t); options != nil {
-		return redact.SafeError(fmt.Sprintf("%s sets %s, which is not supported for a Unigram vocabulary because "+
+		return fmt.Errorf("%s sets %s, which is not supported for a Unigram vocabulary because "+
 			"it %s; remove the option from that file in a copy of the model", configFile, options[0].key,
-			options[0].reason))
+			options[0].reason)
 	}
 	return nil
 }

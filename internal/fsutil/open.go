@@ -10,17 +10,14 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"syscall"
 
-	"github.com/dptune/dpt/internal/redact"
 	"github.com/dptune/dpt/internal/sysmem"
 )
 
 // Open opens a regular file for reading. It never blocks on a named pipe.
-func Open(path string) (*os.File, error) { return Roots(nil).Open(path) }
-
-// Open is like the function [Open], but confined to the roots.
-func (r Roots) Open(path string) (*os.File, error) {
-	f, err := r.openAny(path)
+func Open(path string) (*os.File, error) {
+	f, err := openAny(path)
 	if err != nil {
 		return nil, err
 	}
@@ -37,12 +34,14 @@ func (r Roots) Open(path string) (*os.File, error) {
 	return f, nil
 }
 
-// ReadFile reads a regular file that fits in the available memory.
-func ReadFile(path string) ([]byte, error) { return Roots(nil).ReadFile(path) }
+// openAny opens a file of any type for reading, without blocking.
+func openAny(path string) (*os.File, error) {
+	return os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)
+}
 
-// ReadFile is like the function [ReadFile], but confined to the roots.
-func (r Roots) ReadFile(path string) ([]byte, error) {
-	f, err := r.Open(path)
+// ReadFile reads a regular file that fits in the available memory.
+func ReadFile(path string) ([]byte, error) {
+	f, err := Open(path)
 	if err != nil {
 		return nil, err
 	}
@@ -54,14 +53,10 @@ func (r Roots) ReadFile(path string) ([]byte, error) {
 }
 
 // DirFS is like os.DirFS, but rejects special files and files larger than the available memory.
-func DirFS(dir string) fs.FS { return Roots(nil).DirFS(dir) }
-
-// DirFS is like the function [DirFS], but confined to the roots.
-func (r Roots) DirFS(dir string) fs.FS { return dirFS{r, dir} }
+func DirFS(dir string) fs.FS { return dirFS{dir} }
 
 type dirFS struct {
-	roots Roots
-	dir   string
+	dir string
 }
 
 // Open implements fs.FS.
@@ -71,7 +66,7 @@ func (d dirFS) Open(name string) (fs.File, error) {
 	}
 
 	path := filepath.Join(d.dir, filepath.FromSlash(name))
-	f, err := d.roots.openAny(path)
+	f, err := openAny(path)
 	if err != nil {
 		return nil, err
 	}
@@ -93,7 +88,7 @@ func (d dirFS) Stat(name string) (fs.FileInfo, error) {
 	if !fs.ValidPath(name) || d.dir == "" {
 		return nil, &fs.PathError{Op: "stat", Path: name, Err: fs.ErrInvalid}
 	}
-	info, err := d.roots.Stat(filepath.Join(d.dir, filepath.FromSlash(name)))
+	info, err := os.Stat(filepath.Join(d.dir, filepath.FromSlash(name)))
 	if err != nil {
 		return nil, &fs.PathError{Op: "stat", Path: name, Err: StripPath(err)}
 	}
@@ -115,7 +110,7 @@ func checkRegular(path string, info fs.FileInfo) error {
 		kind = "a device"
 	}
 
-	return &fs.PathError{Op: "open", Path: path, Err: redact.SafeError("it is " + kind + ", want a regular file")}
+	return &fs.PathError{Op: "open", Path: path, Err: errors.New("it is " + kind + ", want a regular file")}
 }
 
 func checkSize(path string, f *os.File) error {
@@ -130,7 +125,7 @@ func checkSize(path string, f *os.File) error {
 }
 
 // ErrIncomplete reports that a directory lacks a required file, as while it is being copied.
-const ErrIncomplete = redact.SafeError("incomplete directory")
+var ErrIncomplete = errors.New("incomplete directory")
 
 // ErrTooLarge reports that a file exceeds the limit of [ReadAtMost].
 var ErrTooLarge = errors.New("the file is too large")

@@ -18,10 +18,8 @@ const (
 	AcceptReportOutOfOrder Bug = "AcceptReportOutOfOrder"
 	// ServeStaleRead serves clients without confirming leadership.
 	ServeStaleRead Bug = "ServeStaleRead"
-	// SkipFileComparison lets a new leader resume a job from different data.
+	// SkipFileComparison lets a restarted replica resume a job from different data.
 	SkipFileComparison Bug = "SkipFileComparison"
-	// ExitOnInvalidJob stops the coordinator when a queued job cannot start.
-	ExitOnInvalidJob Bug = "ExitOnInvalidJob"
 	// TrustSingleFailure fails the job as soon as one worker reports a fatal error.
 	TrustSingleFailure Bug = "TrustSingleFailure"
 	// SkipQuarantine keeps using workers that are unreachable or cause all-reduce failures.

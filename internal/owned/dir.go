@@ -188,7 +188,7 @@ func (d Dir) Remove(names ...string) error {
 // could hold a link to the user's home, with a list that claims the files there. Its author cannot
 // know their digests, so nothing less counts as evidence outside the directory.
 func (d Dir) mayRemove(l list, name string) bool {
-	if _, _, inside := (fsutil.Roots{d.path}).Locate(d.pathOf(name)); inside {
+	if isInside(d.path, d.pathOf(name)) {
 		return true
 	}
 

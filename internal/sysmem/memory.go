@@ -6,8 +6,6 @@ import (
 	"math"
 	"os"
 	"runtime/debug"
-
-	"github.com/dptune/dpt/internal/redact"
 )
 
 // minLimit is an allocation size that is always allowed, because memory pressure is often
@@ -20,8 +18,8 @@ func Check(need int64) error {
 		return nil // Reading the limits would take longer than reading most files.
 	}
 	if free := Available(); need < 0 || need > free {
-		return redact.SafeError(fmt.Sprintf("it needs %.1f GB of memory, but only %.1f GB are available",
-			float64(uint64(need))/1e9, float64(free)/1e9))
+		return fmt.Errorf("it needs %.1f GB of memory, but only %.1f GB are available",
+			float64(uint64(need))/1e9, float64(free)/1e9)
 	}
 	return nil
 }

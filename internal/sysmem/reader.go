@@ -3,8 +3,6 @@ package sysmem
 import (
 	"fmt"
 	"io"
-
-	"github.com/dptune/dpt/internal/redact"
 )
 
 // LimitReader returns a reader that fails after Limit bytes, which protects against decompression
@@ -21,8 +19,8 @@ func (u *limitedReader) Read(p []byte) (int, error) {
 	n, err := u.r.Read(p)
 	u.n += int64(n)
 	if u.n > u.limit {
-		return 0, redact.SafeError(fmt.Sprintf("the decompressed size exceeds the %.1f GB of available memory",
-			float64(u.limit)/1e9))
+		return 0, fmt.Errorf("the decompressed size exceeds the %.1f GB of available memory",
+			float64(u.limit)/1e9)
 	}
 	return n, err
 }

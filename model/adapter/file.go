@@ -15,7 +15,6 @@ import (
 
 	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/internal/fault"
-	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/internal/numeric"
 	"github.com/dptune/dpt/model/checkpoint"
 )
@@ -134,14 +133,10 @@ func Write(path string, file File) error {
 // directory or weights file), or a run's output directory. Tensors may be F32, F16, BF16 or F64.
 //
 // The file may be untrusted: its sizes are checked before any tensor is read.
-func Read(path string) (File, error) { return ReadIn(nil, path) }
-
-// ReadIn is like [Read], but reads only below the root directories, unless they are
-// nil.
-func ReadIn(roots fsutil.Roots, path string) (File, error) {
+func Read(path string) (File, error) {
 	path = cmp.Or(InRun(path), path)
 	if _, err := os.Stat(filepath.Join(path, FineTunedFile)); err == nil {
-		return readFineTuned(roots, path)
+		return readFineTuned(path)
 	} else if fault.IsIO(err) {
 		return File{}, err
 	}
@@ -149,7 +144,7 @@ func ReadIn(roots fsutil.Roots, path string) (File, error) {
 	var config *peftConfig
 	if dir, ok := adapterDir(path); ok {
 		var err error
-		config, err = readAdapterConfig(roots, dir)
+		config, err = readAdapterConfig(dir)
 		if err != nil {
 			return File{}, fmt.Errorf("read %s: %w", path, err)
 		}
@@ -161,9 +156,9 @@ func ReadIn(roots fsutil.Roots, path string) (File, error) {
 		}
 	}
 
-	file, err := readWeights(roots, path, config)
+	file, err := readWeights(path, config)
 	file.config = config
-	file.files = filesBeside(roots, path)
+	file.files = filesBeside(path)
 	if err != nil {
 		return File{}, err
 	}
@@ -178,7 +173,7 @@ func ReadIn(roots fsutil.Roots, path string) (File, error) {
 }
 
 // readWeights reads an adapter's weights file. config may be nil.
-func readWeights(roots fsutil.Roots, path string, config *peftConfig) (file File, err error) {
+func readWeights(path string, config *peftConfig) (file File, err error) {
 	// Overwriting a memory-mapped file truncates it, after which a read faults.
 	previous := debug.SetPanicOnFault(true)
 	defer debug.SetPanicOnFault(previous)
@@ -188,7 +183,7 @@ func readWeights(roots fsutil.Roots, path string, config *peftConfig) (file File
 		}
 	}()
 
-	f, err := checkpoint.OpenIn(roots, path)
+	f, err := checkpoint.Open(path)
 	if err != nil {
 		return file, err
 	}

@@ -37,9 +37,9 @@ func WriteFineTuned(dir string, dim int, metadata map[string]string) error {
 }
 
 // readFineTuned reads FineTunedFile from dir.
-func readFineTuned(roots fsutil.Roots, dir string) (File, error) {
+func readFineTuned(dir string) (File, error) {
 	var file fineTuned
-	data, err := fsutil.ReadAtMost(roots.Open, filepath.Join(dir, FineTunedFile), maxMetadata)
+	data, err := fsutil.ReadAtMost(fsutil.Open, filepath.Join(dir, FineTunedFile), maxMetadata)
 	if err == nil {
 		err = json.Unmarshal(data, &file)
 	}

@@ -168,8 +168,8 @@ func known(count int) *int {
 
 // readAdapterConfig reads adapter_config.json from dir, or returns nil if it is missing. It rejects
 // methods other than prompt tuning, prefix tuning and LoRA.
-func readAdapterConfig(roots fsutil.Roots, dir string) (*peftConfig, error) {
-	data, err := fsutil.ReadAtMost(roots.Open, filepath.Join(dir, adapterConfig), maxMetadata)
+func readAdapterConfig(dir string) (*peftConfig, error) {
+	data, err := fsutil.ReadAtMost(fsutil.Open, filepath.Join(dir, adapterConfig), maxMetadata)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}

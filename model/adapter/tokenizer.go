@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
 	"path/filepath"
 
 	"github.com/dptune/dpt/dataset/tokenizer"
@@ -70,15 +71,15 @@ func tokenizerDir(path string) string {
 }
 
 // filesBeside returns the directory that holds tokenizer files for the adapter at path, or nil.
-func filesBeside(roots fsutil.Roots, path string) fs.FS {
+func filesBeside(path string) fs.FS {
 	dir := tokenizerDir(path)
 	if dir == "" {
 		return nil
 	}
 
 	for _, name := range tokenizer.Files() {
-		if _, err := roots.Stat(filepath.Join(dir, name)); err == nil || fault.IsIO(err) { // A read reports it.
-			return roots.DirFS(dir)
+		if _, err := os.Stat(filepath.Join(dir, name)); err == nil || fault.IsIO(err) { // A read reports it.
+			return fsutil.DirFS(dir)
 		}
 	}
 	return nil

@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 
 	"github.com/dptune/dpt/internal/fsutil"
-	"github.com/dptune/dpt/internal/redact"
 )
 
 // CreateDir creates dir atomically: write fills a temporary sibling directory, which is then
@@ -87,7 +86,7 @@ func copyFile(from fs.FS, name, to string) error {
 	}
 	defer r.Close()
 
-	content, err := redact.RejectPrivateKey(r)
+	content, err := fsutil.RejectPrivateKey(r)
 	if err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/dptune/dpt/internal/redact"
+	"github.com/dptune/dpt/internal/fsutil"
 )
 
 func TestCopyModel(t *testing.T) {
@@ -37,6 +37,6 @@ func TestCopyModelRejectsPrivateKeys(t *testing.T) {
 		"model.safetensors": {Data: []byte("-----BEGIN PRIVATE KEY-----\n")},
 	}
 	out := filepath.Join(t.TempDir(), "out")
-	assert.ErrorIs(t, CopyModel(out, from, nil), redact.ErrPrivateKey)
+	assert.ErrorIs(t, CopyModel(out, from, nil), fsutil.ErrPrivateKey)
 	assert.NoDirExists(t, out)
 }

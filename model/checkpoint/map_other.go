@@ -5,7 +5,7 @@ package checkpoint
 import "github.com/dptune/dpt/internal/fsutil"
 
 // mapFile reads the whole file on platforms without mmap.
-func mapFile(roots fsutil.Roots, path string) (data []byte, unmap func() error, err error) {
-	data, err = roots.ReadFile(path)
+func mapFile(path string) (data []byte, unmap func() error, err error) {
+	data, err = fsutil.ReadFile(path)
 	return data, func() error { return nil }, fsutil.StripPath(err)
 }

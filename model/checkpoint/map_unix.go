@@ -17,8 +17,8 @@ const mapMin = 1 << 16
 
 // mapFile returns the contents of a regular file and a function that releases
 // them. Pages are shared with the page cache and with other processes.
-func mapFile(roots fsutil.Roots, path string) (data []byte, unmap func() error, err error) {
-	f, err := roots.Open(path)
+func mapFile(path string) (data []byte, unmap func() error, err error) {
+	f, err := fsutil.Open(path)
 	if err != nil {
 		return nil, nil, fsutil.StripPath(err)
 	}

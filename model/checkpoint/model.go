@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -54,11 +55,8 @@ type source struct {
 // config.json, and the first of model.safetensors, the shards that
 // model.safetensors.index.json names, pytorch_model.bin, and the shards that
 // pytorch_model.bin.index.json names. Weights are memory-mapped.
-func OpenModel(dir string) (*Model, error) { return OpenModelIn(nil, dir) }
-
-// OpenModelIn is like [OpenModel], but reads only below the root directories, unless they are nil.
-func OpenModelIn(roots fsutil.Roots, dir string) (*Model, error) {
-	st, err := roots.Stat(dir)
+func OpenModel(dir string) (*Model, error) {
+	st, err := os.Stat(dir)
 	if err != nil {
 		return nil, fmt.Errorf("open model %s: %w; want a directory with %s and %s",
 			dir, fsutil.StripPath(err), configFile, weightsFile)
@@ -68,10 +66,10 @@ func OpenModelIn(roots fsutil.Roots, dir string) (*Model, error) {
 			dir, configFile, weightsFile)
 	}
 
-	fsys := roots.DirFS(dir)
+	fsys := fsutil.DirFS(dir)
 	return openModel(dir, source{
 		read:  func(file string) ([]byte, error) { return readSmall(fsys, file) },
-		open:  func(file string) (*File, error) { return OpenIn(roots, filepath.Join(dir, filepath.FromSlash(file))) },
+		open:  func(file string) (*File, error) { return Open(filepath.Join(dir, filepath.FromSlash(file))) },
 		probe: &probe{fsys: fsys},
 	})
 }

@@ -11,8 +11,6 @@ import (
 	"slices"
 	"strconv"
 	"unicode/utf8"
-
-	"github.com/dptune/dpt/internal/fsutil"
 )
 
 // maxHeader is the reference implementation's limit on a header, in bytes.
@@ -42,11 +40,8 @@ type entry struct {
 // Open maps the safetensors file at path, or a state dictionary that torch.save
 // of PyTorch 1.6 or later wrote, into memory and checks it. The file must not be
 // truncated in place while it is open.
-func Open(path string) (*File, error) { return OpenIn(nil, path) }
-
-// OpenIn is like [Open], but reads only below the root directories, unless they are nil.
-func OpenIn(roots fsutil.Roots, path string) (*File, error) {
-	data, unmap, err := mapFile(roots, path)
+func Open(path string) (*File, error) {
+	data, unmap, err := mapFile(path)
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", path, err)
 	}

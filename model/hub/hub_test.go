@@ -21,7 +21,6 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
-	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/hub/hubtest"
@@ -147,7 +146,7 @@ func TestModel(t *testing.T) {
 			assert.True(t, ok, dir)
 			assert.Equal(t, "o/n@"+hubtest.Commit1, origin.String(), dir)
 
-			found, err := InCache(nil, filepath.Dir(filepath.Dir(dir)))
+			found, err := InCache(filepath.Dir(filepath.Dir(dir)))
 			require.NoError(t, err)
 			assert.Equal(t, dir, found)
 
@@ -470,24 +469,11 @@ func TestLinkKeepsValidLink(t *testing.T) {
 	assert.True(t, os.SameFile(before, after))
 }
 
-func TestInCacheRevealsNothingOutsideTheRoots(t *testing.T) {
-	root := t.TempDir()
-	outside := t.TempDir()
-	repo := filepath.Join(root, "models--o--n")
-	require.NoError(t, os.Mkdir(repo, 0o777))
-	require.NoError(t, os.Mkdir(filepath.Join(outside, hubtest.Commit1), 0o777))
-	require.NoError(t, os.Symlink(outside, filepath.Join(repo, "snapshots")))
-
-	found, err := InCache(fsutil.Roots{root}, repo)
-	require.NoError(t, err)
-	assert.Equal(t, repo, found)
-}
-
 func TestInCacheListsOnlyCommits(t *testing.T) {
 	repo := filepath.Join(t.TempDir(), "models--o--n")
 	require.NoError(t, os.MkdirAll(filepath.Join(repo, "snapshots", "private"), 0o777))
 
-	_, err := InCache(nil, repo)
+	_, err := InCache(repo)
 	require.ErrorContains(t, err, "0 revisions")
 	assert.NotContains(t, err.Error(), "snapshots: private")
 }

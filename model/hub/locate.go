@@ -18,7 +18,7 @@ func Locate(ctx context.Context, name string, logger *slog.Logger) (dir string, 
 		return "", nil
 	}
 	if !IsName(name) {
-		return InCache(nil, name)
+		return InCache(name)
 	}
 
 	client, repo, err := Open(Models, name, logger, nil)

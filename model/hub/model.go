@@ -248,13 +248,12 @@ func missingFrom(dir string, wantTokenizer bool) error {
 }
 
 // InCache resolves a repository's cache directory, such as models--google-t5--t5-small, to the
-// snapshot of main or to its only snapshot. Any other directory is returned unchanged. It reads
-// only below the roots, unless those are nil.
-func InCache(roots fsutil.Roots, dir string) (string, error) {
+// snapshot of main or to its only snapshot. Any other directory is returned unchanged.
+func InCache(dir string) (string, error) {
 	if _, ok := parseFolder(filepath.Base(dir)); !ok {
 		return dir, nil
 	}
-	repo := roots.DirFS(dir)
+	repo := fsutil.DirFS(dir)
 	snapshots, err := fs.ReadDir(repo, "snapshots")
 	if err != nil {
 		return dir, nil

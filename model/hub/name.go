@@ -116,8 +116,3 @@ func IsRemote(name string) bool {
 	owner, err := os.Stat(filepath.Dir(name))
 	return IsName(name) && (err != nil || !owner.IsDir())
 }
-
-// RemoteDirectoryAdvice completes the error for a submitted model that is not on the hub. A
-// relative path such as models/t5 is also a valid name there.
-const RemoteDirectoryAdvice = "the model was taken as a name on the hub, so if it is a directory on the " +
-	"coordinator's machine, pass its absolute path"

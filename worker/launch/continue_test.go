@@ -96,16 +96,16 @@ func TestAdapterRecordsItsOptimizer(t *testing.T) {
 
 	// The directory for Python has no job.json beside it.
 	for _, path := range []string{first.Out, filepath.Join(first.Out, adapter.PEFTDirName)} {
-		found, err := job.Inspect(t.Context(), nil, job.Files{Adapter: path}, slog.New(slog.DiscardHandler))
+		found, err := job.InspectAdapter(path)
 		require.NoError(t, err)
-		assert.Equal(t, &job.SavedOptimizer{Name: "muon", LR: 0.07, HeadLR: 0.02}, found.Adapter.Optimizer, path)
+		assert.Equal(t, &job.SavedOptimizer{Name: "muon", LR: 0.07, HeadLR: 0.02}, found.Optimizer, path)
 	}
 }
 
 func TestEarlierAdapterHasTheOptimizerOfItsRun(t *testing.T) {
-	found, err := job.Inspect(t.Context(), nil, job.Files{Adapter: earlierRun}, slog.New(slog.DiscardHandler))
+	found, err := job.InspectAdapter(earlierRun)
 	require.NoError(t, err)
-	assert.Equal(t, &job.SavedOptimizer{Name: "adamw", LR: 0.3}, found.Adapter.Optimizer)
+	assert.Equal(t, &job.SavedOptimizer{Name: "adamw", LR: 0.3}, found.Optimizer)
 }
 
 func TestShortTrialScoresTheWholeSplitAfterTraining(t *testing.T) {

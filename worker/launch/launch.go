@@ -32,7 +32,7 @@ type WorkerFunc func(ctx context.Context, i int, addr string) error
 
 // Config configures [Run].
 type Config struct {
-	// Config configures the coordinator. Out is required, and so is Settings unless Queue is set; get
+	// Config configures the coordinator. Out is required, and so is Settings; get
 	// them from resolver.Load. A model or a dataset on the Hugging Face Hub is downloaded. Nodes is the
 	// number of workers and defaults to 1. Listener defaults to a free loopback port.
 	coordinator.Config
@@ -51,8 +51,6 @@ type Config struct {
 // Run runs a job to completion and writes its outputs to cfg.Out. If ctx is canceled, it returns
 // a *[coordinator.StoppedError], and calling it again resumes from the last committed step. The
 // result does not depend on the number of workers.
-//
-// If cfg.Queue is set, Run instead runs submitted jobs until ctx is canceled.
 func Run(ctx context.Context, cfg Config) (*coordinator.Result, error) {
 	if err := cfg.prepare(ctx); err != nil {
 		if cfg.Listener != nil {
@@ -83,7 +81,7 @@ func Run(ctx context.Context, cfg Config) (*coordinator.Result, error) {
 		}
 	})
 
-	// The workers of a standalone job start once it has loaded. A short one could end before the
+	// The workers start once the job has loaded. A short one could end before the
 	// watcher connects, so they also wait for that.
 	onStart := cfg.Observer.JobStarted
 	cfg.Observer.JobStarted = func(spec job.Spec, step ids.Step) {
@@ -95,9 +93,18 @@ func Run(ctx context.Context, cfg Config) (*coordinator.Result, error) {
 		}
 	}
 
+	// The workers of a failed job would otherwise keep asking a coordinator that stays.
+	onStay := cfg.Observer.Staying
+	cfg.Observer.Staying = func(result *coordinator.Result, err error) {
+		stopWorkers()
+		if onStay != nil {
+			onStay(result, err)
+		}
+	}
+
 	next := cfg.Connected
 	cfg.Connected = func(conn grpc.ClientConnInterface) {
-		if cfg.Queue || cfg.Replication != nil {
+		if cfg.Replication != nil {
 			startWorkers()
 		}
 
@@ -108,7 +115,7 @@ func Run(ctx context.Context, cfg Config) (*coordinator.Result, error) {
 				}
 				cfg.OnUpdate(u)
 			}}
-			running.Go(func() { w.Follow(context.WithoutCancel(ctx), coordpb.NewJobsClient(conn)) })
+			running.Go(func() { w.Follow(context.WithoutCancel(ctx), coordpb.NewJobServiceClient(conn)) })
 		}
 
 		if next != nil {
@@ -118,9 +125,8 @@ func Run(ctx context.Context, cfg Config) (*coordinator.Result, error) {
 
 	result, err := coordinator.Run(runCtx, cfg.Config)
 	_, stopped := errors.AsType[*coordinator.StoppedError](err)
-	queueStopped := cfg.Queue && err == nil
 	workerFailed := runCtx.Err() != nil && ctx.Err() == nil
-	if workerFailed && (stopped || queueStopped) {
+	if workerFailed && stopped {
 		return nil, context.Cause(runCtx)
 	}
 	return result, err
@@ -142,7 +148,7 @@ func (cfg *Config) prepare(ctx context.Context) (err error) {
 			return hub.Locate(ctx, model, cfg.Logger)
 		}
 	}
-	if !cfg.Queue && cfg.Resolve == nil {
+	if cfg.Resolve == nil {
 		if err := cfg.Settings.Validate(); err != nil {
 			return fmt.Errorf("invalid settings: %w", err)
 		}

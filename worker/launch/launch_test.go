@@ -50,12 +50,12 @@ func TestWorkersStartAfterTheJobLoads(t *testing.T) {
 func TestWorkerFailureEndsTraining(t *testing.T) {
 	testutil.Watchdog(t)
 	failure := errors.New("out of memory")
-	for _, queue := range []bool{false, true} {
+	for _, stay := range []bool{false, true} {
 		_, err := Run(t.Context(), Config{
-			Config:    coordinator.Config{Settings: job.PaperSettings(), Queue: queue, Out: t.TempDir()},
+			Config:    coordinator.Config{Settings: job.PaperSettings(), Stay: stay, Out: t.TempDir()},
 			RunWorker: func(context.Context, int, string) error { return failure },
 		})
-		assert.ErrorIsf(t, err, failure, "queue %v", queue)
+		assert.ErrorIsf(t, err, failure, "stay %v", stay)
 	}
 }
 
@@ -152,7 +152,7 @@ func TestRestartKeepsModelRevision(t *testing.T) {
 func TestTrainRefusesOtherClients(t *testing.T) {
 	testutil.Watchdog(t)
 	listener := testutil.Listen(t)
-	cfg := Config{Config: coordinator.Config{Queue: true, Listener: listener, Out: t.TempDir()}}
+	cfg := Config{Config: coordinator.Config{Settings: earlierSettings(), Stay: true, Listener: listener, Out: t.TempDir()}}
 	var running sync.WaitGroup
 	running.Go(func() { _, _ = Run(t.Context(), cfg) })
 	t.Cleanup(running.Wait)
@@ -161,6 +161,6 @@ func TestTrainRefusesOtherClients(t *testing.T) {
 	require.NoError(t, err)
 	c, err := client.New(client.Config{Addrs: []string{listener.Addr().String()}, Secret: other, RetryTimeout: 1})
 	require.NoError(t, err)
-	_, err = c.List(t.Context(), false)
+	_, err = c.Status(t.Context())
 	assert.ErrorContains(t, err, "untrusted certificate")
 }

@@ -4,8 +4,8 @@
 //   - [github.com/dptune/dpt/coordinator/resolver] completes your choices, a Request, to the
 //     settings of a job. The command line uses it too, so equal choices train the same job.
 //   - This package trains that job on one machine, and writes a run directory.
-//   - [github.com/dptune/dpt/coordinator/client] submits it to a cluster instead, watches it and
-//     downloads the same directory.
+//   - [github.com/dptune/dpt/coordinator/client] watches a job that a coordinator trains on a
+//     cluster, and downloads the same directory.
 //   - [github.com/dptune/dpt/model/pipeline] loads a run directory and predicts.
 //
 // Without error handling, a classifier takes these calls:

@@ -549,7 +549,7 @@ func TestRefuse(t *testing.T) {
 	run := func(args ...string) (code int, stderr string) {
 		cmd := NewCommand("prog", "", "")
 		cmd.Group("Flags").Int(new(int), "threads", "")
-		cmd.Run = func(context.Context, IO) error { return cmd.Refuse("on a queue", "threads") }
+		cmd.Run = func(context.Context, IO) error { return cmd.Refuse("on a server", "threads") }
 		var log strings.Builder
 		code = Run(t.Context(), cmd, args, IO{Err: &log})
 		return code, log.String()
@@ -561,7 +561,7 @@ func TestRefuse(t *testing.T) {
 
 	code, stderr = run("--threads", "2")
 	assert.Equal(t, ExitUsage, code)
-	assert.Contains(t, stderr, "--threads has no effect on a queue")
+	assert.Contains(t, stderr, "--threads has no effect on a server")
 
 	t.Setenv("DPT_THREADS", "2")
 	code, stderr = run()

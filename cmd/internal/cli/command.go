@@ -59,8 +59,8 @@ type Command struct {
 	log               *Log              // log holds the logging flags, if the command has them.
 	help              bool
 	helpAll           bool
-	isRun             func(dir string) bool // isRun is set by AcceptRunDir.
-	skipped           int                   // skipped counts the arguments that became flags.
+	acceptsRunDir     bool // See AcceptRunDir.
+	skipped           int  // skipped counts the arguments that became flags.
 	version           bool
 	config            string
 }
@@ -130,9 +130,8 @@ func (c *Command) Group(title string) *Group {
 // follows the error for an invalid value.
 func (c *Command) Hint(name, advice string) { c.hints[name] = advice }
 
-// AcceptRunDir lets the path of a directory as the first argument stand for --out. A path that
-// could also be the name of a job does so only if isRun reports true.
-func (c *Command) AcceptRunDir(isRun func(dir string) bool) { c.isRun = isRun }
+// AcceptRunDir lets the first argument stand for --out, unless that or --coord is set.
+func (c *Command) AcceptRunDir() { c.acceptsRunDir = true }
 
 // Exclusive makes it a usage error to set both flags, unless the command line overrides a variable.
 func (c *Command) Exclusive(a, b string) { c.exclusive = append(c.exclusive, [2]string{a, b}) }
@@ -189,7 +188,7 @@ func (c *Command) validate() error {
 		return err
 	}
 
-	if c.isRun != nil && !c.Changed("out") && !c.Changed("coord") {
+	if c.acceptsRunDir && c.Arg(0) != "" && !c.Changed("out") && !c.Changed("coord") {
 		if err := c.takeRunDir(); err != nil {
 			return err
 		}
@@ -222,21 +221,13 @@ func (c *Command) validate() error {
 	return nil
 }
 
-// takeRunDir turns the first argument into --out, unless it names a job. See AcceptRunDir.
+// takeRunDir turns the first argument into --out. See AcceptRunDir.
 func (c *Command) takeRunDir() error {
 	dir := c.Arg(0)
 	if err := ExistingDir(dir); err != nil {
-		if strings.Contains(dir, "/") { // No job has such a name.
-			return c.Usagef("%s: %v", quoteIfNeeded(dir), err)
-		}
-		return nil
+		return c.Usagef("%s: %v", quoteIfNeeded(dir), err)
 	}
-
-	mayNameJob := c.MaxArgs != 0 && !strings.ContainsAny(dir, "/.")
-	if mayNameJob && !c.isRun(dir) {
-		return nil
-	}
-	if next := c.Arg(1); next != "" && next != dir && c.isRun(dir) && c.isRun(next) {
+	if next := c.Arg(1); next != "" && next != dir && ExistingDir(next) == nil {
 		return c.Usagef("%s and %s are both run directories; pass one at a time",
 			quoteIfNeeded(dir), quoteIfNeeded(next))
 	}

@@ -13,7 +13,6 @@ import (
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/endpoints"
-	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/userdir"
 )
 
@@ -29,22 +28,17 @@ type Coordinator struct {
 	WaitTimeout time.Duration
 }
 
-// BindAddrs adds only --coord.
-func (f *Coordinator) BindAddrs(g *cli.Group) *cli.Flag {
-	f.Addrs = []string{"127.0.0.1:7070"}
-	return g.Strings(&f.Addrs, "coord", "connect to any of the coordinator replicas at `ADDRESS,...`", cli.HostPort)
-}
-
 // Bind adds --coord and the credentials, and returns the group that contains --coord.
 func (f *Coordinator) Bind(cmd *cli.Command) *cli.Group {
 	g := cmd.Group("Coordinator")
-	f.BindAddrs(g)
-	f.BindCredentials(cmd)
+	f.Addrs = []string{"127.0.0.1:7070"}
+	g.Strings(&f.Addrs, "coord", "connect to any of the coordinator replicas at `ADDRESS,...`", cli.HostPort)
+	f.bindCredentials(cmd)
 	return g
 }
 
-// BindCredentials adds the flags for a token, the replicas' secret and certificates.
-func (f *Coordinator) BindCredentials(cmd *cli.Command) {
+// bindCredentials adds the flags for a token, the replicas' secret and certificates.
+func (f *Coordinator) bindCredentials(cmd *cli.Command) {
 	g := cmd.Group("Security")
 	f.Security.BindToken(cmd, g, "connect from another machine with the `TOKEN` that dpt-coord or dpt token printed")
 	f.Security.BindSecret(cmd, g)
@@ -68,7 +62,7 @@ func (f *Coordinator) Check(cmd *cli.Command) (err error) {
 			return err
 		}
 		if f.Addrs == nil {
-			return fmt.Errorf("--out %s: no coordinator is running; list its jobs with dpt status --out %[1]s", f.Dir)
+			return fmt.Errorf("--out %s: no coordinator is running; see dpt status %[1]s", f.Dir)
 		}
 		if len(f.Addrs) == 0 {
 			return fmt.Errorf("--out %s: the coordinator listens only on its own machine; run the command there", f.Dir)
@@ -130,18 +124,6 @@ func (f *Coordinator) Print(cmd *cli.Command, call func(context.Context, *client
 		return err
 	}
 	return cmd
-}
-
-// Inspect returns a function that describes files on the coordinator's machine. It connects only
-// when it is called.
-func (f *Coordinator) Inspect(cmd *cli.Command) func(context.Context, job.Files) (job.Description, error) {
-	return func(ctx context.Context, files job.Files) (job.Description, error) {
-		c, err := f.Connect(cmd, client.Config{})
-		if err != nil {
-			return job.Description{}, err
-		}
-		return c.Inspect(ctx, files)
-	}
 }
 
 // TokenCommand returns a command, such as "dpt-worker", with the flags that use a new token.

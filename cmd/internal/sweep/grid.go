@@ -157,7 +157,7 @@ func Points(axes []Axis) []Point {
 		points = axis.expand(points)
 	}
 
-	// Keep the runs of a model together, because the workers of a queue hold one model at a time.
+	// Keep the runs of a model together, because the workers of a cluster hold one model at a time.
 	position := map[string]int{}
 	for i, p := range slices.Backward(points) {
 		position[p["model"]] = i

@@ -60,25 +60,3 @@ var unsafeInName = regexp.MustCompile(`[^A-Za-z0-9]`)
 // FileName makes a text safe as one part of a file's name.
 func FileName(text string) string { return unsafeInName.ReplaceAllString(text, "_") }
 
-// JobName is the parsed name of a run's job in a queue.
-type JobName struct {
-	Key    string // Key is the name without the attempt number.
-	Table  string // Table is the sweep's prefix and the model.
-	Task   string
-	Method string // Method includes the sizes and the learning rate.
-	Hash   string // Hash distinguishes runs that differ in any other setting.
-	Seed   string
-}
-
-var jobName = regexp.MustCompile(
-	`^((.*?)-(\w+)-(\w+(?:-[cbk]\d+)*-lr[\d.]+)-([0-9a-f]{8})-seed(\d+))(?:\.\d+)?$`)
-
-// ParseJobName parses the name of a job that a sweep has submitted, and reports whether it is one.
-func ParseJobName(name string) (n JobName, ok bool) {
-	m := jobName.FindStringSubmatch(name)
-	if m == nil {
-		return n, false
-	}
-	method := strings.NewReplacer("-", " ", "per_layer_", "per-layer ").Replace(m[4])
-	return JobName{Key: m[1], Table: m[2], Task: m[3], Method: method, Hash: m[5], Seed: m[6]}, true
-}

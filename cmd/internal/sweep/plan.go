@@ -9,10 +9,7 @@ import (
 	"math"
 	"path/filepath"
 	"slices"
-	"strings"
 	"time"
-
-	"google.golang.org/protobuf/proto"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/outputs"
@@ -30,13 +27,16 @@ const (
 
 // Plan lists the runs of the latest command in a sweep's directory. Each command replaces it.
 type Plan struct {
+	// ID is random, and the same for all commands in the directory. It is no secret: the sweep's join
+	// token derives from it together with the CA's key.
+	ID   string       `json:"id"`
 	Runs []PlannedRun `json:"runs"`
 }
 
 // PlannedRun is a run that may not have a directory yet.
 type PlannedRun struct {
 	Name  string `json:"name"`
-	Steps int64  `json:"steps"` // Steps is 0 if it is unknown.
+	Steps int64  `json:"steps"`
 	// Flags holds the arguments with which dpt train repeats the run.
 	Flags string `json:"flags"`
 }
@@ -71,25 +71,15 @@ func ReadPlan(dir string) (p Plan, err error) {
 	return p, nil
 }
 
-// Jobs returns the status of each planned run of the sweep in dir, under the run's name. It prefers
-// the last attempt in queue, which may also hold unrelated jobs, to the run's files.
-func (p Plan) Jobs(dir string, queue []*coordpb.Job) (jobs []*coordpb.Job, err error) {
-	live := map[string]*coordpb.Job{}
-	for _, j := range queue {
-		name, _ := ParseJobName(j.Name)
-		live[strings.TrimPrefix(name.Key, JobPrefix(dir))] = j
-	}
-
+// Jobs returns the status of each planned run of the sweep in dir, under the run's name.
+func (p Plan) Jobs(dir string) (jobs []*coordpb.Job, _ error) {
 	for _, run := range p.Runs {
-		j := proto.CloneOf(live[run.Name])
-		if j == nil {
-			j, err = outputs.ReadJob(filepath.Join(dir, RunsDir, run.Name))
-			if err != nil {
-				return nil, err
-			}
+		j, err := outputs.ReadJob(filepath.Join(dir, RunsDir, run.Name))
+		if err != nil {
+			return nil, err
 		}
 		if j == nil {
-			j = outputs.Unstarted()
+			j = &coordpb.Job{Status: coordpb.StatusPending}
 		}
 		j.Name = run.Name
 		j.TotalSteps = cmp.Or(j.TotalSteps, run.Steps)
@@ -117,7 +107,7 @@ func TimeLeft(jobs []*coordpb.Job) time.Duration {
 		done += j.Progress()
 		seconds += j.Seconds
 		switch j.Status {
-		case coordpb.StatusQueued, coordpb.StatusRunning, outputs.Stopped:
+		case coordpb.StatusPending, coordpb.StatusRunning, outputs.Stopped:
 			if j.TotalSteps == 0 {
 				return 0
 			}

@@ -36,21 +36,5 @@ func (s Shard) Dir(root string) string {
 	return filepath.Join(root, fmt.Sprintf("shard-%d-of-%d", s.Index, s.Count))
 }
 
-// unsafeInJobName matches the characters that a queue refuses.
-var unsafeInJobName = regexp.MustCompile(`^[.-]|[^\w.-]`)
-
-// JobPrefix returns what precedes the names of the runs in dir in a queue, which other sweeps may share.
-// All shards of a sweep have the same prefix.
-func JobPrefix(dir string) string {
-	if abs, err := filepath.Abs(dir); err == nil {
-		dir = abs
-	}
-	if shardDirName.MatchString(filepath.Base(dir)) {
-		dir = filepath.Join(dir, "..")
-	}
-	name := unsafeInJobName.ReplaceAllString(filepath.Base(dir), "_")
-	return fmt.Sprintf("%.64s.", name) // The name of a job has at most 200 characters.
-}
-
 // Has reports whether the shard has run i of the grid.
 func (s Shard) Has(i int) bool { return s.Count == 0 || i%s.Count == s.Index }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"slices"
 	"sync"
@@ -43,7 +42,7 @@ type Options struct {
 	// WorkerAddr is the advertised address of this replica's gRPC services.
 	WorkerAddr string
 	// LoadedJob returns the most recently loaded job, or nil.
-	LoadedJob func() *job.Handle
+	LoadedJob func() *job.Job
 	// Dial connects to the services of the replica at a worker-facing address.
 	Dial func(addr string) (*grpc.ClientConn, error)
 	// Admit lifts the pending-connection limits after a peer has sent a valid request.
@@ -232,7 +231,7 @@ func (s *Sync) sweep() error {
 func (s *Sync) get(ctx context.Context, b ids.Blob) error {
 	j := s.opts.LoadedJob()
 	if j != nil && j.InitialBlob == b {
-		return s.write(b, func(w io.Writer) error { return j.WriteInitial(ctx, w) })
+		return s.write(b, j.Initial.Write)
 	}
 
 	if s.opts.Node.Alone() {
@@ -261,7 +260,7 @@ func (s *Sync) get(ctx context.Context, b ids.Blob) error {
 
 // isLost reports whether the job needs a missing blob that cannot be regenerated. That is unknown
 // until the job is loaded.
-func (s *Sync) isLost(b ids.Blob, loaded *job.Handle) (lost bool) {
+func (s *Sync) isLost(b ids.Blob, loaded *job.Job) (lost bool) {
 	s.opts.Node.View(func(m *fsm.Machine) {
 		holds := func(state *fsm.Best) bool { return state != nil && state.Blob == b }
 		needed := m.Blob() == b || holds(m.Best()) || holds(m.Initial())

@@ -65,7 +65,7 @@ func newTestReplica(t *testing.T) *testReplica {
 		Blobs:       store,
 		Dir:         r.dir,
 		WorkerAddr:  r.addr,
-		LoadedJob:   func() *job.Handle { return nil },
+		LoadedJob:   func() *job.Job { return nil },
 		Dial:        dial,
 		Admit:       func(context.Context) {},
 		IdleTimeout: time.Minute,
@@ -363,10 +363,10 @@ func TestFetchDiscardsCorruptBlob(t *testing.T) {
 
 	// Until the job is loaded, the blob might be its initial state.
 	r.sync.round(t.Context())
-	r.sync.opts.LoadedJob = func() *job.Handle { return &job.Handle{Info: &job.Info{ID: "another"}} }
+	r.sync.opts.LoadedJob = func() *job.Job { return &job.Job{ID: "another"} }
 	r.sync.round(t.Context())
 	r.requireRunning(t)
-	r.sync.opts.LoadedJob = func() *job.Handle { return &job.Handle{Info: &job.Info{ID: "job"}} }
+	r.sync.opts.LoadedJob = func() *job.Job { return &job.Job{ID: "job"} }
 	r.sync.round(t.Context())
 	r.endsWith(t, b.Digest.String(), r.dir)
 }

@@ -32,7 +32,7 @@ func ofUntuned(e *fsmpb.Entry) *fsmpb.Entry {
 // startedWithBlob returns a machine at step 0 of a job of one step, whose states are blobs.
 func startedWithBlob(t *testing.T) *Machine {
 	m := New()
-	mustApply(t, m, queued("x"), withBlob(started("x", 1)), generation(1, 0, "a"))
+	mustApply(t, m, withBlob(job(1, 1)), generation(1, 0, "a"))
 	return m
 }
 

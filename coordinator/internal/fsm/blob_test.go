@@ -13,8 +13,7 @@ import (
 	"github.com/dptune/dpt/coordinator/internal/fsm/fsmpb"
 )
 
-// The blobs that a replica must keep follow the log: the state, the best state and the offered one,
-// and the results of the finished jobs whose archives are kept.
+// The blobs that a replica must keep follow the log: the state, the best state and the offered one.
 func TestBlobs(t *testing.T) {
 	m := New()
 	mustKeep := func(want ...ids.Blob) {
@@ -25,7 +24,7 @@ func TestBlobs(t *testing.T) {
 	}
 
 	mustKeep()
-	mustApply(t, m, queued("x"), withBlob(started("x", 4)))
+	mustApply(t, m, withBlob(job(4, 1)))
 	require.Nil(t, m.State())
 	assert.Equal(t, blob(0), m.Blob())
 
@@ -52,21 +51,10 @@ func TestBlobs(t *testing.T) {
 	mustApply(t, m, withBlob(step(2, 4)))
 	mustKeep(blob(4), blob(2))
 
-	// The results of a finished job are kept for replicas that have not written its outputs yet;
-	// those of a cancelled job only until the next one starts.
-	mustApply(t, m, finish(), queued("y"), started("y", 4))
+	// The results of a finished job are kept for replicas that have not written its outputs yet.
+	mustApply(t, m, finish())
 	mustKeep(blob(4), blob(2))
-	mustApply(t, m, cancelled("y", ""))
-	for _, id := range []string{"p", "q"} {
-		mustApply(t, m, queued(id), withBlob(started(id, 4)))
-		mustApply(t, m, cancelled(id, ""))
-	}
-	mustKeep(blob(0), blob(4), blob(2))
-	mustApply(t, m, queued("r"), started("r", 4))
-	mustKeep(blob(4), blob(2))
-
-	// Once a fifth job has ended, the archive of the first one is dropped.
-	mustApply(t, m, cancelled("r", ""))
+	mustApply(t, m, replacement(m, 4))
 	mustKeep()
 }
 
@@ -79,16 +67,16 @@ func TestBlobRejections(t *testing.T) {
 		return edit(e, (*fsmpb.Entry).GetStepCommitted, change)
 	}
 
-	running := []*fsmpb.Entry{queued("job"), withBlob(job(3, 2)), generation(1, 0, "a"), withBlob(step(1, 1))}
-	offered := append(running[:4:4], offer(1, 2))
-	failed := append(running[:4:4], failure(2, "why"))
+	running := []*fsmpb.Entry{withBlob(job(3, 2)), generation(1, 0, "a"), withBlob(step(1, 1))}
+	offered := append(running[:3:3], offer(1, 2))
+	failed := append(running[:3:3], failure(2, "why"))
 	for _, c := range []struct {
 		name   string
 		before []*fsmpb.Entry
 		entry  *fsmpb.Entry
 		want   string // A substring of the expected error.
 	}{
-		{"offer before the job", nil, offer(0, 1), "before any job"},
+		{"offer before the job", nil, offer(0, 1), "the job has not started"},
 		{"offer of another generation", running, offer(2, 2), "generation 2 offered, current is 1"},
 		{"offer of a committed step", running, offer(1, 1), "after step 1 offered, want one of 2 to 3"},
 		{"offer beyond the end", running, offer(1, 4), "after step 4 offered, want one of 2 to 3"},
@@ -120,7 +108,7 @@ func TestBlobRejections(t *testing.T) {
 
 func TestRestoreRefusesBlobs(t *testing.T) {
 	m := New()
-	mustApply(t, m, queued("job"), withBlob(job(4, 2)), generation(1, 0, "a"), evaluation(0, 1),
+	mustApply(t, m, withBlob(job(4, 2)), generation(1, 0, "a"), evaluation(0, 1),
 		withBlob(step(1, 1)), offer(1, 2))
 
 	for _, c := range []struct {

@@ -67,5 +67,5 @@ func stoppedEarly(status Status, step, total ids.Step, evaluations []Evaluation)
 		step, total, Stale(evaluations))
 }
 
-// StopAfter returns the step before which the current job does not stop early, or 0.
+// StopAfter returns the step before which the job does not stop early, or 0.
 func (m *Machine) StopAfter() ids.Step { return ids.Step(m.job.GetStopAfter()) }

@@ -1,11 +1,9 @@
 package fsm
 
 import (
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
-	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/fsm/fsmpb"
@@ -42,7 +40,7 @@ func TestBestIndexComparesSamples(t *testing.T) {
 
 func TestEarlyStop(t *testing.T) {
 	m := New()
-	mustApply(t, m, queued("job"), impatient(10, 2), generation(1, 0, "w"), evaluation(0, 30), step(1, 1),
+	mustApply(t, m, impatient(10, 2), generation(1, 0, "w"), evaluation(0, 30), step(1, 1),
 		evaluation(1, 20))
 	mustReject(t, m, "stop with patience left", finishEarly(),
 		"1 evaluations in a row without an improvement with a patience of 2")
@@ -81,7 +79,7 @@ func TestNoEarlyStop(t *testing.T) {
 	}{{"off", 0}, {"exhausted at the end", 2}} {
 		m := New()
 		mustApply(t, m,
-			queued("job"), impatient(2, c.patience), generation(1, 0, "w"),
+			impatient(2, c.patience), generation(1, 0, "w"),
 			evaluation(0, 30), step(1, 1), evaluation(1, 30), step(1, 2), evaluation(2, 30))
 		mustReject(t, m, c.name+": stop early after the last step", finishEarly(), "stop early at step 2 of 2")
 		mustApply(t, m, finish())
@@ -93,57 +91,14 @@ func TestNoEarlyStop(t *testing.T) {
 // An extension gets its full patience again, and keeps the best state.
 func TestExtendAfterEarlyStop(t *testing.T) {
 	m := New()
-	mustApply(t, m, queued("job"), impatient(9, 1), generation(1, 0, "w"),
+	mustApply(t, m, impatient(9, 1), generation(1, 0, "w"),
 		evaluation(0, 2), step(1, 1), evaluation(1, 1), finishEarly())
-	resume := &fsmpb.JobResumed{JobId: m.JobID(), Request: []byte("{}")}
-	start := impatient(20, 1)
-	start.GetJobStarted().JobId = ids.ResumedID(m.JobID())
-	mustApply(t, m, &fsmpb.Entry{Body: &fsmpb.Entry_JobResumed{JobResumed: resume}})
+	mustApply(t, m, resumption(m, impatient(20, 1)))
 
 	for _, n := range []*Machine{m, restored(t, m)} {
-		mustApply(t, n, start, generation(2, 1, "w"), step(2, 2), evaluation(2, 1))
+		mustApply(t, n, generation(2, 1, "w"), step(2, 2), evaluation(2, 1))
 		assert.True(t, n.Exhausted())
 		assert.Zero(t, n.Best().Step)
-	}
-}
-
-func TestCanceledExtensionLeavesTheJobFinished(t *testing.T) {
-	m := New()
-	resume := &fsmpb.Entry{Body: &fsmpb.Entry_JobResumed{
-		JobResumed: &fsmpb.JobResumed{JobId: "id-job", Request: []byte("{}")},
-	}}
-	cancel := &fsmpb.Entry{Body: &fsmpb.Entry_JobCancelled{JobCancelled: &fsmpb.JobCancelled{JobId: "id-job.1"}}}
-	mustApply(t, m, queued("job"), impatient(1, 0), generation(1, 0, "w"), step(1, 1), finish(), resume)
-
-	m = restored(t, m)
-	assert.Empty(t, m.Ended())
-	mustApply(t, m, cancel)
-	require.Len(t, m.Ended(), 1)
-	assert.Equal(t, "id-job", m.Ended()[0].ID)
-	assert.Equal(t, Finished, m.Ended()[0].Status)
-	assert.Contains(t, m.Ended()[0].Reason, "the extension was canceled")
-
-	m = restored(t, m)
-	mustApply(t, m, resume)
-	assert.Equal(t, "id-job.2", m.Queue()[0].ID)
-}
-
-func TestEarlyStopInAQueue(t *testing.T) {
-	m := New()
-	first := edit(impatient(9, 1), (*fsmpb.Entry).GetJobStarted, func(e *fsmpb.JobStarted) { e.JobId = "id-a" })
-	mustApply(t, m,
-		queued("a"), queued("b"),
-		first, generation(1, 0, "w"), evaluation(0, 2), step(1, 1), evaluation(1, 1), finishEarly(),
-		started("b", 1))
-
-	for _, n := range []*Machine{m, restored(t, m)} {
-		assert.Zero(t, n.patience(), "job b has job a's patience")
-		assert.False(t, n.Exhausted(), "job b has job a's patience")
-		assert.Equal(t, []string{"a finished"}, endedNames(n))
-
-		got := n.Ended()[0].StoppedEarly()
-		assert.Truef(t, strings.HasPrefix(got, "stopped early at step 1 of 9: 1 "),
-			"job a ended because %q, want it stopped early", got)
 	}
 }
 
@@ -159,7 +114,7 @@ func TestStopAfter(t *testing.T) {
 		m := New()
 		setStopAfter := func(e *fsmpb.JobStarted) { e.StopAfter = c.stopAfter }
 		started := edit(impatient(10, 2), (*fsmpb.Entry).GetJobStarted, setStopAfter)
-		mustApply(t, m, queued("job"), started, generation(1, 0, "w"))
+		mustApply(t, m, started, generation(1, 0, "w"))
 
 		for i, loss := range c.losses {
 			at := int64(i + 1)

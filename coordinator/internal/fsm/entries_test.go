@@ -19,7 +19,7 @@ func blob(t int64) ids.Blob {
 	return ids.Blob{Digest: ids.SumState(stateAfter(t)), Size: int64(len(stateAfter(t)))}
 }
 
-// job starts the queued job named "job".
+// job starts a job with the ID "id-job".
 func job(total, perEpoch int64) *fsmpb.Entry {
 	d := ids.SumState(stateAfter(0))
 	return &fsmpb.Entry{Body: &fsmpb.Entry_JobStarted{JobStarted: &fsmpb.JobStarted{
@@ -37,28 +37,19 @@ func impatient(total, patience int64) *fsmpb.Entry {
 	return edit(job(total, 2), (*fsmpb.Entry).GetJobStarted, func(e *fsmpb.JobStarted) { e.Patience = patience })
 }
 
-// started starts a job of the queue.
-func started(name string, steps int64) *fsmpb.Entry {
-	return edit(job(steps, 1), (*fsmpb.Entry).GetJobStarted, func(e *fsmpb.JobStarted) { e.JobId = "id-" + name })
+// replacement starts a job in place of the one in m.
+func replacement(m *Machine, total int64) *fsmpb.Entry {
+	return edit(job(total, 1), (*fsmpb.Entry).GetJobStarted, func(e *fsmpb.JobStarted) {
+		e.JobId = "id-other"
+		e.Replaces = m.JobID()
+	})
 }
 
-func queued(name string) *fsmpb.Entry {
-	return &fsmpb.Entry{Body: &fsmpb.Entry_JobQueued{JobQueued: &fsmpb.JobQueued{
-		JobId:   "id-" + name,
-		Name:    name,
-		Request: []byte(`{}`),
-	}}}
-}
-
-func cancelled(name, reason string) *fsmpb.Entry {
-	return &fsmpb.Entry{Body: &fsmpb.Entry_JobCancelled{JobCancelled: &fsmpb.JobCancelled{
-		JobId:  "id-" + name,
-		Reason: reason,
-	}}}
-}
-
-func prioritized(name string) *fsmpb.Entry {
-	return &fsmpb.Entry{Body: &fsmpb.Entry_JobPrioritized{JobPrioritized: &fsmpb.JobPrioritized{JobId: "id-" + name}}}
+// resumption resumes the job in m with the settings of start.
+func resumption(m *Machine, start *fsmpb.Entry) *fsmpb.Entry {
+	settings := withoutState(start.GetJobStarted())
+	settings.JobId = ids.ResumedID(m.JobID())
+	return &fsmpb.Entry{Body: &fsmpb.Entry_JobResumed{JobResumed: &fsmpb.JobResumed{Job: settings}}}
 }
 
 func generation(g uint64, resume int64, ids ...string) *fsmpb.Entry {

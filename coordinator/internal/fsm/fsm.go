@@ -1,14 +1,11 @@
-// Package fsm implements the job queue as a replicated state machine.
+// Package fsm implements a training job as a replicated state machine.
 //
 // The machine is pure. Time, randomness and I/O enter only through log entries, so replicas that
 // apply the same entries hold identical state. An invalid entry, such as a step from an ended
 // generation, is rejected deterministically and changes nothing. The entries are:
 //
-//	JobQueued             appends a job to the queue
-//	JobPrioritized        moves a job to the front of the queue
-//	JobCancelled          ends a queued or running job
-//	JobResumed            queues an ended job again with its committed state
-//	JobStarted            starts the first job with its settings and initial state
+//	JobStarted            starts the job with its settings and initial state
+//	JobResumed            continues the job from its committed state, possibly with more steps
 //	GenerationStarted     forms a new group that resumes from the committed step
 //	StateOffered          asks the replicas to download a large trainer state
 //	StepCommitted         commits a step and the resulting trainer state
@@ -36,7 +33,7 @@ import (
 )
 
 // snapshotVersion changes when an older build would misread a snapshot.
-const snapshotVersion = 1
+const snapshotVersion = 2
 
 // recentSteps is the number of step records retained. A restarted replica uses them to fill in
 // metrics.jsonl. One that falls further behind has a gap in that file, but loses nothing else.
@@ -51,26 +48,21 @@ const maxCoordinators = 64
 // ErrRejected is wrapped by all errors that reject an entry.
 var ErrRejected = errors.New("entry rejected")
 
-// ErrNotNext rejects the start of a job that was concurrently canceled or displaced in the queue.
-var ErrNotNext = reject("the job is not first in the queue")
-
 func reject(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", ErrRejected, fmt.Sprintf(format, args...))
 }
 
-// Machine is the replicated state. Its fields are grouped by the entries that write them. Starting
-// a job resets all fields except those that dequeueJob carries over.
+// Machine is the replicated state. Its fields are grouped by the entries that write them.
 type Machine struct {
-	// Written by JobStarted.
-	job     *fsmpb.JobStarted // The settings without the state; nil before the first job.
-	request Queued            // The job as it was submitted.
+	// Written by JobStarted and JobResumed.
+	job             *fsmpb.JobStarted // The settings without the state; nil before the job starts.
+	firstGeneration ids.Generation    // The last generation before that entry.
 
 	// Written by GenerationStarted.
-	generation      ids.Generation
-	members         []Member       // By rank.
-	numerics        string         // Identical for all generations of a job.
-	mixedFrom       ids.Step       // The first step of the first generation with another class, or 0.
-	firstGeneration ids.Generation // The last generation before this job; set by JobStarted.
+	generation ids.Generation
+	members    []Member // By rank.
+	numerics   string   // Identical for all generations of a job.
+	mixedFrom  ids.Step // The first step of the first generation with another class, or 0.
 
 	// Written by JobStarted and StepCommitted.
 	step        ids.Step
@@ -91,10 +83,9 @@ type Machine struct {
 	initial     *Best   // The state of step 0, without a score; nil unless it was evaluated on a sample.
 	seconds     float64 // Total evaluation time, plus step time from StepCommitted.
 
-	// Written by JobFinished, JobFailed and JobCancelled. At most one is set.
-	finished  bool
-	failure   *Failure
-	cancelled bool
+	// Written by JobFinished and JobFailed, and cleared by JobResumed. At most one is set.
+	finished bool
+	failure  *Failure
 
 	// Written by JobResumed: the number of evaluations that early stopping no longer counts.
 	patienceFrom int
@@ -104,19 +95,15 @@ type Machine struct {
 
 	// Written by TokenCreated and TokenRevoked.
 	tokens []Token // Oldest first.
-
-	// Written by JobQueued, JobStarted and the entries that end a job.
-	queue []Queued
-	ended []*Summary // Oldest first.
 }
 
 // New returns an empty machine.
 func New() *Machine { return &Machine{} }
 
-// Started reports whether any job has started.
+// Started reports whether the job has started.
 func (m *Machine) Started() bool { return m.job != nil }
 
-// JobID returns the ID of the current or most recent job, or "".
+// JobID returns the ID of the job, or "" before it starts.
 func (m *Machine) JobID() string { return m.job.GetJobId() }
 
 // Spec returns the job's resolved settings as canonical JSON.
@@ -142,8 +129,7 @@ func (m *Machine) Blob() ids.Blob {
 // Offered returns the pending offer, or nil.
 func (m *Machine) Offered() *Offer { return m.offer }
 
-// Blobs lists the blobs that a replica must keep: the current, best, initial and offered states, and
-// those of the archived and queued jobs that can be resumed.
+// Blobs lists the blobs that a replica must keep: the current, best, initial and offered states.
 func (m *Machine) Blobs() (list []ids.Blob) {
 	add := func(b ids.Blob) {
 		if b.Size > 0 && !slices.Contains(list, b) {
@@ -165,22 +151,6 @@ func (m *Machine) Blobs() (list []ids.Blob) {
 		add(m.offer.Blob)
 	}
 
-	for _, q := range m.queue {
-		if c := q.checkpoint; c != nil && c.step > 0 {
-			for _, b := range c.Blobs() {
-				add(b)
-			}
-		}
-	}
-
-	for _, e := range m.ended {
-		if e.archive != nil && e.Step > 0 {
-			for _, b := range e.archive.Blobs() {
-				add(b)
-			}
-		}
-	}
-
 	return list
 }
 
@@ -195,7 +165,7 @@ func (m *Machine) History() ids.Digest { return m.history }
 // Generation returns the current generation and its members in rank order.
 func (m *Machine) Generation() (ids.Generation, []Member) { return m.generation, m.members }
 
-// FirstGeneration returns the last generation before the current job.
+// FirstGeneration returns the last generation before the job was started or resumed.
 func (m *Machine) FirstGeneration() ids.Generation { return m.firstGeneration }
 
 // Numerics returns the numerics class of the job's workers, or "" before the first generation.
@@ -229,10 +199,10 @@ func (m *Machine) Failure() *Failure { return m.failure }
 // Untuned returns the evaluation of the model without an adapter, or nil.
 func (m *Machine) Untuned() *Evaluation { return m.untuned }
 
-// Notices returns what loading the current job has logged, as JSON.
+// Notices returns what loading the job has logged, as JSON.
 func (m *Machine) Notices() []byte { return m.job.GetNotices() }
 
-// Baselines returns the baselines that the current job has committed so far.
+// Baselines returns the baselines that the job has committed so far.
 func (m *Machine) Baselines() Baselines {
 	b := Baselines{Majority: m.job.GetMajority()}
 	if m.untuned != nil {

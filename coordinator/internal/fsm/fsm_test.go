@@ -17,7 +17,7 @@ import (
 func TestJobFromStartToFinish(t *testing.T) {
 	m := New()
 	mustApply(t, m,
-		queued("job"), job(4, 2),
+		job(4, 2),
 		generation(1, 0, "a", "b"), evaluation(0, 10), step(1, 1), step(1, 2), evaluation(2, 30),
 		generation(2, 2, "b"), step(2, 3), step(2, 4), evaluation(4, 30),
 		finish())
@@ -36,7 +36,7 @@ func TestJobFromStartToFinish(t *testing.T) {
 	})
 	n := New()
 	mustApply(t, n,
-		queued("job"), job(4, 2),
+		job(4, 2),
 		generation(1, 0, "a"), step(1, 1), step(1, 2), evaluation(2, 30), step(1, 3), step(1, 4), lower)
 	b = n.Best()
 	assert.Equalf(t, ids.Step(4), b.Step, "best = %+v: of equal scores the lower loss", b)
@@ -68,22 +68,22 @@ func TestRejectionsChangeNothing(t *testing.T) {
 		return edit(e, (*fsmpb.Entry).GetGenerationStarted, func(g *fsmpb.GenerationStarted) { g.Numerics = numerics })
 	}
 
-	running := []*fsmpb.Entry{queued("job"), job(3, 2), generation(1, 0, "a", "b"), step(1, 1)}
-	otherNumerics := append(running[:3:3], withNumerics(generation(2, 0, "a"), "x/f32"))
-	evaluated := append(running[:4:4], evaluation(1, 1))
+	running := []*fsmpb.Entry{job(3, 2), generation(1, 0, "a", "b"), step(1, 1)}
+	otherNumerics := append(running[:2:2], withNumerics(generation(2, 0, "a"), "x/f32"))
+	evaluated := append(running[:3:3], evaluation(1, 1))
 	for _, c := range []struct {
 		name   string
 		before []*fsmpb.Entry
 		entry  *fsmpb.Entry
 		want   string // A substring of the expected error.
 	}{
-		{"second job", running, job(3, 2), "already started"},
+		{"second job", running, job(3, 2), `but the log holds job "id-job"`},
 		{"job without id", nil, editJob(job(3, 2), func(j *fsmpb.JobStarted) { j.JobId = "" }), "without an id"},
 		{"job without steps", nil, job(0, 2), "0 steps"},
 		{"job with a false digest", nil,
 			editJob(job(3, 2), func(j *fsmpb.JobStarted) { j.State = []byte("x") }), "digest"},
 
-		{"generation before the job", nil, generation(1, 0, "a"), "before any job"},
+		{"generation before the job", nil, generation(1, 0, "a"), "the job has not started"},
 		{"generation skipped", running, generation(3, 1, "a"), "generation 3 after generation 1"},
 		{"generation resumes in the past", running, generation(2, 0, "a"), "resumes at step 0, committed is 1"},
 		{"empty generation", running, generation(2, 1), "without members"},
@@ -91,7 +91,7 @@ func TestRejectionsChangeNothing(t *testing.T) {
 		{"generation with other numerics", otherNumerics, withNumerics(generation(3, 0, "a"), "y/f32"),
 			`computes with "y/f32", the job with "x/f32"`},
 
-		{"step before the job", nil, step(0, 1), "before any job"},
+		{"step before the job", nil, step(0, 1), "the job has not started"},
 		{"step of another generation", running, step(2, 2), "generation 2, current is 1"},
 		{"step again", running, step(1, 1), "step 1 after step 1"},
 		{"step skipped", running, step(1, 3), "step 3 after step 1"},
@@ -152,7 +152,7 @@ func TestUnreadableEntriesAreNotRejected(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			m := New()
-			mustApply(t, m, queued("job"), job(3, 2), generation(1, 0, "a"), step(1, 1))
+			mustApply(t, m, job(3, 2), generation(1, 0, "a"), step(1, 1))
 			before := snapshot(t, m)
 			_, err := m.Apply(c.data)
 			require.Error(t, err)
@@ -166,8 +166,8 @@ func TestUnreadableEntriesAreNotRejected(t *testing.T) {
 func TestBatchedStepsMatchSingleSteps(t *testing.T) {
 	one := New()
 	three := New()
-	mustApply(t, one, queued("job"), job(4, 2), generation(1, 0, "a"), step(1, 1), step(1, 2), step(1, 3))
-	mustApply(t, three, queued("job"), job(4, 2), generation(1, 0, "a"), steps(step(1, 3), step(1, 1), step(1, 2)))
+	mustApply(t, one, job(4, 2), generation(1, 0, "a"), step(1, 1), step(1, 2), step(1, 3))
+	mustApply(t, three, job(4, 2), generation(1, 0, "a"), steps(step(1, 3), step(1, 1), step(1, 2)))
 	assert.Equal(t, snapshot(t, three), snapshot(t, one),
 		"three steps in one entry leave another machine than three entries")
 }
@@ -176,7 +176,7 @@ func TestReplicasAreRemembered(t *testing.T) {
 	m := New()
 	mustApply(t, m,
 		coordinatorJoined("b", "h:1"),
-		queued("job"), job(1, 1), generation(1, 0, "a"), step(1, 1), finish(),
+		job(1, 1), generation(1, 0, "a"), step(1, 1), finish(),
 		coordinatorJoined("b", "h:2"), coordinatorJoined("a", "h:3"))
 	a := m.WorkerAddr("a")
 	b := m.WorkerAddr("b")
@@ -190,7 +190,7 @@ func TestSnapshotRestoresEverything(t *testing.T) {
 	m := New()
 	mustApply(t, m,
 		coordinatorJoined("r", "h:1"),
-		queued("job"), job(4, 2), generation(1, 0, "a", "b"), step(1, 1), evaluation(1, 5), step(1, 2))
+		job(4, 2), generation(1, 0, "a", "b"), step(1, 1), evaluation(1, 5), step(1, 2))
 	r := restored(t, m)
 	rest := []*fsmpb.Entry{generation(2, 2, "a"), step(2, 3), evaluation(3, 9), step(2, 4), finish()}
 	mustApply(t, m, rest...)
@@ -202,7 +202,7 @@ func TestSnapshotRestoresEverything(t *testing.T) {
 func TestRecentIsBoundedAndRestored(t *testing.T) {
 	m := New()
 	const total = recentSteps + 10
-	mustApply(t, m, queued("job"), job(total, 2), generation(1, 0, "a"))
+	mustApply(t, m, job(total, 2), generation(1, 0, "a"))
 	for s := int64(1); s <= total; s++ {
 		mustApply(t, m, step(1, s))
 	}
@@ -218,7 +218,7 @@ func TestRecentIsBoundedAndRestored(t *testing.T) {
 
 func TestRestoreRefuses(t *testing.T) {
 	m := New()
-	mustApply(t, m, queued("job"), job(4, 2), generation(1, 0, "a"), step(1, 1))
+	mustApply(t, m, job(4, 2), generation(1, 0, "a"), step(1, 1))
 	good := snapshot(t, m)
 	for _, c := range []struct {
 		name string
@@ -226,7 +226,7 @@ func TestRestoreRefuses(t *testing.T) {
 		want string // A substring of the expected error.
 	}{
 		{"truncated", good[:len(good)-3], "snapshot of"},
-		{"newer version", edited(t, m, func(s *fsmpb.Snapshot) { s.Version = 99 }), "version 99, this build reads 1"},
+		{"newer version", edited(t, m, func(s *fsmpb.Snapshot) { s.Version = 99 }), "version 99, this build reads 2"},
 		{"flipped state", edited(t, m, func(s *fsmpb.Snapshot) { s.State[0] ^= 1 }), "digest"},
 		{"step too far", edited(t, m, func(s *fsmpb.Snapshot) { s.Step = 5 }), "step 5 of a job of 4"},
 		{"no history", edited(t, m, func(s *fsmpb.Snapshot) { s.HistoryDigest = nil }), "history"},
@@ -246,15 +246,15 @@ func TestHistoryTellsBatchesApart(t *testing.T) {
 	otherBatch := edit(step(1, 1), (*fsmpb.Entry).GetStepCommitted, func(s *fsmpb.StepCommitted) {
 		s.BatchDigest[0] ^= 1
 	})
-	mustApply(t, a, queued("job"), job(4, 2), generation(1, 0, "a"), step(1, 1))
-	mustApply(t, b, queued("job"), job(4, 2), generation(1, 0, "x", "y"), otherBatch)
+	mustApply(t, a, job(4, 2), generation(1, 0, "a"), step(1, 1))
+	mustApply(t, b, job(4, 2), generation(1, 0, "x", "y"), otherBatch)
 	assert.NotEqual(t, b.History(), a.History(), "another batch left the same history")
 }
 
 func TestFailedJobRejectsEntries(t *testing.T) {
 	m := New()
-	mustReject(t, m, "failure before any job", failure(1, "why"), "before any job")
-	mustApply(t, m, queued("job"), job(4, 2), generation(1, 0, "a"), step(1, 1))
+	mustReject(t, m, "failure before the job", failure(1, "why"), "the job has not started")
+	mustApply(t, m, job(4, 2), generation(1, 0, "a"), step(1, 1))
 	mustReject(t, m, "no reason", failure(2, ""), "reason of 0 bytes")
 	mustReject(t, m, "a long reason", failure(2, strings.Repeat("x", MaxFailureLength+1)), "reason of 4097 bytes")
 	mustReject(t, m, "a step of the past", failure(0, "why"), "failure at step 0, want 1 to 4")
@@ -283,7 +283,7 @@ func TestFailedJobRejectsEntries(t *testing.T) {
 // nothing.
 func FuzzApply(f *testing.F) {
 	for _, e := range []*fsmpb.Entry{
-		queued("job"), job(3, 2), generation(2, 1, "a"), step(1, 2), evaluation(1, 3), finish(),
+		job(3, 2), generation(2, 1, "a"), step(1, 2), evaluation(1, 3), finish(),
 		failure(2, "why"), offer(1, 2),
 		withBlob(step(1, 2)),
 	} {
@@ -293,7 +293,7 @@ func FuzzApply(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
 		m := New()
-		mustApply(t, m, queued("job"), job(3, 2), generation(1, 0, "a", "b"), step(1, 1))
+		mustApply(t, m, job(3, 2), generation(1, 0, "a", "b"), step(1, 1))
 		before := snapshot(t, m)
 		for _, entry := range [][]byte{data, seal(data)} { // Try it both raw and with a valid checksum.
 			if _, err := m.Apply(entry); err != nil {
@@ -306,7 +306,7 @@ func FuzzApply(f *testing.F) {
 // FuzzRestore: an accepted snapshot encodes to one that is accepted again, with the same content.
 func FuzzRestore(f *testing.F) {
 	m := New()
-	for _, e := range []*fsmpb.Entry{queued("job"), job(3, 2), generation(1, 0, "a"), step(1, 1), evaluation(1, 3)} {
+	for _, e := range []*fsmpb.Entry{job(3, 2), generation(1, 0, "a"), step(1, 1), evaluation(1, 3)} {
 		data, err := Encode(e)
 		require.NoError(f, err)
 		_, err = m.Apply(data)

@@ -29,7 +29,6 @@ func (m *Machine) Snapshot() ([]byte, error) {
 	snapshot := &fsmpb.Snapshot{
 		Version:         snapshotVersion,
 		Job:             m.job,
-		Request:         m.request.proto(),
 		Generation:      uint64(m.generation),
 		FirstGeneration: uint64(m.firstGeneration),
 		Numerics:        m.numerics,
@@ -42,7 +41,6 @@ func (m *Machine) Snapshot() ([]byte, error) {
 		HistoryDigest:   m.history[:],
 		Seconds:         m.seconds,
 		Finished:        m.finished,
-		Cancelled:       m.cancelled,
 	}
 
 	for _, p := range m.members {
@@ -106,32 +104,6 @@ func (m *Machine) Snapshot() ([]byte, error) {
 		snapshot.Failed = &fsmpb.JobFailed{Step: int64(m.failure.Step), Error: m.failure.Reason}
 	}
 
-	for _, q := range m.queue {
-		snapshot.Queue = append(snapshot.Queue, q.proto())
-		if q.checkpoint != nil {
-			data, err := q.checkpoint.Snapshot()
-			if err != nil {
-				return nil, fmt.Errorf("job %s: %w", q.ID, err)
-			}
-			snapshot.Checkpoints = append(snapshot.Checkpoints, data)
-		}
-		if q.resumes != nil {
-			p, err := q.resumes.proto()
-			if err != nil {
-				return nil, fmt.Errorf("job %s: %w", q.ID, err)
-			}
-			snapshot.Ended = append(snapshot.Ended, p)
-		}
-	}
-
-	for _, e := range m.ended {
-		p, err := e.proto()
-		if err != nil {
-			return nil, fmt.Errorf("job %s: %w", e.ID, err)
-		}
-		snapshot.Ended = append(snapshot.Ended, p)
-	}
-
 	data, err := proto.MarshalOptions{Deterministic: true}.Marshal(snapshot)
 	if err != nil {
 		return nil, err
@@ -161,7 +133,6 @@ func (m *Machine) Restore(data []byte) error {
 		state:           snapshot.State,
 		seconds:         snapshot.Seconds,
 		finished:        snapshot.Finished,
-		cancelled:       snapshot.Cancelled,
 	}
 	if restored.job != nil {
 		d, err := checkState(snapshot.State, snapshot.StateDigest, snapshot.StateSize)
@@ -252,37 +223,6 @@ func (m *Machine) Restore(data []byte) error {
 	if snapshot.Failed != nil {
 		if err := failJob(restored, snapshot.Failed); err != nil {
 			return fmt.Errorf("snapshot at step %d: %w", snapshot.Step, err)
-		}
-	}
-
-	// failJob has archived the job, but the snapshot already lists it among the ended jobs.
-	restored.ended = nil
-	restored.request = queuedOf(snapshot.Request)
-	for _, q := range snapshot.Queue {
-		restored.queue = append(restored.queue, queuedOf(q))
-	}
-
-	for _, data := range snapshot.Checkpoints {
-		c := New()
-		if err := c.Restore(data); err != nil {
-			return fmt.Errorf("checkpoint of a queued job: %w", err)
-		}
-		i := slices.IndexFunc(restored.queue, func(q Queued) bool { return q.ID == c.JobID() })
-		if i < 0 || !c.Started() {
-			return fmt.Errorf("snapshot has a checkpoint of job %q, which is not queued", c.JobID())
-		}
-		restored.queue[i] = withCheckpoint(restored.queue[i], *c)
-	}
-
-	for _, p := range snapshot.Ended {
-		e, err := endedOf(p)
-		if err != nil {
-			return fmt.Errorf("snapshot at step %d: %w", snapshot.Step, err)
-		}
-		if i := slices.IndexFunc(restored.queue, func(q Queued) bool { return q.ID == e.ResumedAs }); i >= 0 {
-			restored.queue[i].resumes = e
-		} else {
-			restored.ended = append(restored.ended, e)
 		}
 	}
 

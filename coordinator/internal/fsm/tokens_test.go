@@ -20,10 +20,10 @@ func tokenRevoked(id string) *fsmpb.Entry {
 	return &fsmpb.Entry{Body: &fsmpb.Entry_TokenRevoked{TokenRevoked: &fsmpb.TokenRevoked{Id: id}}}
 }
 
-func TestTokensOutliveJobsAndSnapshots(t *testing.T) {
+func TestTokensOutliveTheJobAndSnapshots(t *testing.T) {
 	m := New()
 	mustApply(t, m, tokenCreated("a", 0, 10), tokenCreated("b", 20, 30), tokenRevoked("b"),
-		queued("job"), job(1, 1), generation(1, 0, "w"), step(1, 1), finish())
+		job(1, 1), generation(1, 0, "w"), step(1, 1), finish())
 	mustReject(t, m, "a duplicate", tokenCreated("a", 0, 99), "want a unique ID")
 	mustReject(t, m, "an unknown token", tokenRevoked("c"), "no token has the ID")
 	want := []Token{

@@ -84,32 +84,23 @@ func TestSingleDisagreementRepeatsStep(t *testing.T) {
 }
 
 // Two workers that keep disagreeing stop the job, which remains resumable.
-func TestTieBlocksJob(t *testing.T) {
-	for _, queue := range []bool{false, true} {
-		f := newFleet(t, 2)
-		f.leader.cfg.Policy.StopsOnFailure = !queue
-		id := f.leader.run.jobID
-		for range 2 {
-			f.attemptStep(func(w *tracker.Worker, r *coordpb.Report) {
-				if w == f.sessions[1] {
-					r.Tokens++
-				}
-			})
-		}
-		require.NoError(t, f.leader.failed, "the leader did not wait for a third worker")
-		require.NotNil(t, f.leader.run.tie)
-
-		f.leader.run.tie.resolve()
-		reason := f.leader.failed
-		if queue {
-			f.leader.react(Event{tick: true})
-			reason = f.leader.blocked[id].reason
-		}
-		assert.ErrorContains(t, reason, "no majority agrees")
-		assert.Empty(t, f.ended)
-		assert.Zero(t, f.leader.committedStep())
-		assert.False(t, f.leader.node.Status().Over)
+func TestTieStopsTheCoordinator(t *testing.T) {
+	f := newFleet(t, 2)
+	for range 2 {
+		f.attemptStep(func(w *tracker.Worker, r *coordpb.Report) {
+			if w == f.sessions[1] {
+				r.Tokens++
+			}
+		})
 	}
+	require.NoError(t, f.leader.failed, "the leader did not wait for a third worker")
+	require.NotNil(t, f.leader.run.tie)
+
+	f.leader.run.tie.resolve()
+	assert.ErrorContains(t, f.leader.failed, "no majority agrees")
+	assert.Empty(t, f.ended)
+	assert.Zero(t, f.leader.committedStep())
+	assert.False(t, f.leader.node.Status().Over)
 }
 
 // An update that fails on every rank ends the job only if it fails again.
@@ -151,13 +142,12 @@ func TestFailureFromUnverifiedStateIsNoClaim(t *testing.T) {
 // A batch is prepared in the background, so it can fail while earlier steps are being committed.
 func TestJobFailsWithStepsInFlight(t *testing.T) {
 	f := newFleet(t, 1)
-	f.leader.cfg.Policy.StopsOnFailure = false
 	w := f.sessions[0]
 	f.sendReport(w, f.nextPlan(w)) // Step 1 is proposed.
 	f.sendReport(w, f.nextPlan(w)) // Step 2 waits for the next entry.
 
-	f.leader.run.fail("the batch is too large")
-	for f.leader.inFlight > 0 {
+	f.leader.run.failJob(3, "the batch is too large")
+	for !f.leader.done {
 		f.react()
 	}
 

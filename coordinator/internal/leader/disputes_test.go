@@ -35,7 +35,7 @@ func TestUnassignedClaimsAreRejected(t *testing.T) {
 
 	generation := f.leader.run.gen.number
 	for i := workers; i < workers+2; i++ { // This worker connects but never becomes ready.
-		f.connect(i, &coordpb.Ready{JobId: "another job", Engine: "e", Numerics: "n"})
+		f.greet(i)
 		claim(f.sessions[i], f.step+100, 0, 1<<40)
 		claim(f.sessions[i], f.step, 0, uint64(generation))
 	}
@@ -143,7 +143,7 @@ func newFleetWithExamples(t *testing.T, workers, examples int) *fleet {
 		s.EvalEvery = 1
 		s.EvalFirst = true
 		s.EvalUntuned = false
-	}).Handle()
+	})
 	f := startFleet(t, j, fleetNode(t, j), workers)
 	f.leader.react(Event{}) // The examples are prepared now.
 	require.NotNil(t, f.leader.run.eval)
@@ -260,7 +260,6 @@ func TestWorkersTextIsBounded(t *testing.T) {
 	f := newFleet(t, 2)
 	long := strings.Repeat("A\n", 1<<20)
 	f.send(f.sessions[0], &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Ready{Ready: &coordpb.Ready{
-		JobId:    f.leader.run.jobID,
 		Engine:   long,
 		Numerics: long,
 	}}})

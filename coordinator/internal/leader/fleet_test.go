@@ -24,7 +24,6 @@ import (
 	"github.com/dptune/dpt/coordinator/internal/entry"
 	"github.com/dptune/dpt/coordinator/internal/fsm"
 	"github.com/dptune/dpt/coordinator/internal/jobtest"
-	"github.com/dptune/dpt/coordinator/internal/policy"
 	"github.com/dptune/dpt/coordinator/internal/replica"
 	"github.com/dptune/dpt/coordinator/internal/replicatest"
 	"github.com/dptune/dpt/coordinator/internal/statuscache"
@@ -73,7 +72,7 @@ func newFleet(t testing.TB, workers int) *fleet {
 }
 
 // fleetJob returns an endless job with one example per worker and T5-Large's trainer state.
-func fleetJob(t testing.TB, workers int) *job.Handle {
+func fleetJob(t testing.TB, workers int) *job.Job {
 	t.Helper()
 	rng := rand.New(rand.NewPCG(1, uint64(workers)))
 	lines := make([]string, 10*workers)
@@ -93,11 +92,11 @@ func fleetJob(t testing.TB, workers int) *job.Handle {
 	})
 
 	j.InitialInline, _ = optim.NewState(make([]float32, t5LargeParams), 0).MarshalBinary()
-	return j.Handle()
+	return j
 }
 
 // fleetNode returns a single-node leader on which the job has started.
-func fleetNode(t testing.TB, j *job.Handle) *replica.Node {
+func fleetNode(t testing.TB, j *job.Job) *replica.Node {
 	t.Helper()
 	n := replicatest.OpenLeader(t, t.TempDir())
 	t.Cleanup(func() {
@@ -107,15 +106,16 @@ func fleetNode(t testing.TB, j *job.Handle) *replica.Node {
 	return n
 }
 
-func commitFleetJob(t testing.TB, j *job.Handle, n *replica.Node) {
+func commitFleetJob(t testing.TB, j *job.Job, n *replica.Node) {
 	t.Helper()
-	started, err := entry.JobStarted(j.ID, j, job.InlineState)
+	started, err := entry.JobStarted(j, "", job.InlineState)
 	require.NoError(t, err)
-	replicatest.Commit(t, n, entry.JobQueued(j.ID, j.ID, []byte("{}")), started)
+	replicatest.Commit(t, n, started)
+	j.ID = n.Status().JobID
 }
 
 // startFleet starts a generation whose workers have received their first plan.
-func startFleet(t testing.TB, j *job.Handle, n *replica.Node, workers int) *fleet {
+func startFleet(t testing.TB, j *job.Job, n *replica.Node, workers int) *fleet {
 	t.Helper()
 	f := emptyFleet(t, j, n, workers)
 	for i := range workers {
@@ -134,7 +134,7 @@ func startFleet(t testing.TB, j *job.Handle, n *replica.Node, workers int) *flee
 	return f
 }
 
-func emptyFleet(t testing.TB, j *job.Handle, n *replica.Node, workers int) *fleet {
+func emptyFleet(t testing.TB, j *job.Job, n *replica.Node, workers int) *fleet {
 	t.Helper()
 	f := &fleet{
 		t:        t,
@@ -152,15 +152,14 @@ func emptyFleet(t testing.TB, j *job.Handle, n *replica.Node, workers int) *flee
 
 // ready returns a Ready message with the given numerics.
 func (f *fleet) ready(numerics string) *coordpb.Ready {
-	run := f.leader.run
-	return &coordpb.Ready{JobId: run.jobID, ModelDigest: run.job.ModelDigest[:], Numerics: numerics, Engine: "e"}
+	return &coordpb.Ready{ModelDigest: f.leader.run.job.ModelDigest[:], Numerics: numerics, Engine: "e"}
 }
 
-func fleetLeader(t testing.TB, j *job.Handle, n *replica.Node, workers int) *Leader {
+func fleetLeader(t testing.TB, j *job.Job, n *replica.Node, workers int) *Leader {
 	t.Helper()
 	cfg := &Options{
 		Node:             n,
-		Policy:           policy.Standalone,
+		Job:              func() *job.Job { return j },
 		Status:           new(statuscache.Cache),
 		InlineLimit:      job.InlineState,
 		Nodes:            workers,
@@ -179,18 +178,18 @@ func fleetLeader(t testing.TB, j *job.Handle, n *replica.Node, workers int) *Lea
 	cfg.Blobs = blobsync.New(blobsync.Options{
 		Node:      n,
 		Blobs:     store,
-		LoadedJob: func() *job.Handle { return j },
+		LoadedJob: cfg.Job,
 		Logger:    cfg.Logger,
 	})
 
 	l := New(cfg)
-	l.run = newRun(l.term, j)
+	l.startRunIfLoaded()
 	l.background = func(work func() func()) { work()() }
 	return l
 }
 
-// connect opens the session of worker i and makes it ready.
-func (f *fleet) connect(i int, ready *coordpb.Ready) {
+// greet opens the session of worker i, which then loads the model.
+func (f *fleet) greet(i int) *tracker.Worker {
 	w := tracker.NewWorker(&coordpb.Hello{
 		WorkerId: fmt.Sprintf("worker-%05d", i),
 		Addr:     fmt.Sprintf("10.0.%d.%d:7072", i/250, i%250),
@@ -205,6 +204,12 @@ func (f *fleet) connect(i int, ready *coordpb.Ready) {
 	}
 	f.sessions = append(f.sessions, w)
 	f.leader.react(Event{Worker: w, Hello: &coordpb.Hello{WorkerId: w.ID}})
+	return w
+}
+
+// connect opens the session of worker i and makes it ready.
+func (f *fleet) connect(i int, ready *coordpb.Ready) {
+	w := f.greet(i)
 	f.send(w, &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Ready{Ready: ready}})
 	if f.manualProbes {
 		return

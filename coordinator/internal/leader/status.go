@@ -9,7 +9,6 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/internal/fsm"
 	"github.com/dptune/dpt/coordinator/internal/fsm/fsmpb"
-	"github.com/dptune/dpt/coordinator/internal/statuscache"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
 	"github.com/dptune/dpt/coordinator/outputs"
 )
@@ -19,7 +18,6 @@ func (jr *jobRun) emit(kind string, w *tracker.Worker, reason string) {
 	status := jr.node.Status()
 	e := &coordpb.ClusterEvent{
 		Kind:       kind,
-		Job:        jr.jobID,
 		Step:       int64(status.Step),
 		Generation: uint64(status.Generation),
 		Reason:     reason,
@@ -50,11 +48,11 @@ func (l *Leader) publishStatus(now time.Time) {
 		Waiting:  l.waitReason(),
 	}
 
-	var computed *statuscache.Computed
+	var computed []*coordpb.JobStep
 	if g := l.run.gen; g != nil {
-		computed = &statuscache.Computed{Job: l.run.jobID, Steps: slices.Clip(g.computed)}
+		computed = slices.Clip(g.computed)
 	}
-	l.statusCache.Computed.Store(computed)
+	l.statusCache.Computed.Store(&computed)
 
 	if g := l.run.gen; g != nil {
 		cluster.Generation = uint64(g.number)

@@ -85,7 +85,7 @@ func (gradientStep) record(r *coordpb.Report, e *fsmpb.StepCommitted) {
 
 // fitStep fits the head to the features of all training examples, with one all-reduce per pass.
 type fitStep struct {
-	job    *job.Handle
+	job    *job.Job
 	logger *slog.Logger
 }
 

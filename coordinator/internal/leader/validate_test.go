@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/assert"
-	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/internal/jobtest"
@@ -16,8 +15,7 @@ import (
 // Outputs that are impossible for the examples are rejected.
 func TestOutputsAreChecked(t *testing.T) {
 	j := jobtest.Load(t, func(*job.Settings) {})
-	set, err := j.Handle().Examples(t.Context(), job.FullSet)
-	require.NoError(t, err)
+	set := j.Examples(job.FullSet)
 	examples := set.Examples
 	vocabulary := int32(j.Vocabulary)
 

@@ -18,20 +18,15 @@ func (jr *jobRun) mayReconnect(now time.Time) bool {
 	return missing && now.Before(jr.rejoinBy.Add(jr.cfg.HeartbeatTimeout))
 }
 
-// isLoading reports whether the next job is being loaded.
-func (l *Leader) isLoading() bool {
-	return l.loading != "" || l.run.job == nil && l.statusCache.Starting.Load()
-}
-
 // waitReason describes what the job is waiting for, or returns "".
 func (l *Leader) waitReason() string {
 	missing := l.run.requiredWorkers() - len(l.run.available())
 	switch {
-	case l.isLoading():
+	case l.run.job == nil:
 		return l.statusCache.Loading()
 	case missing <= 0 && l.run.recovery.attempts > fewFailedGenerations:
 		return entry.TruncateReason(l.run.recovery.describe().Error())
-	case l.run.job == nil || l.run.gen != nil || missing <= 0:
+	case l.run.gen != nil || missing <= 0:
 		return ""
 	case l.workers.Loading() >= missing:
 		return fmt.Sprintf("waiting for %s to load the model", format.Count(missing, "worker"))
@@ -77,7 +72,7 @@ func (l *Leader) warnIfWaiting(now time.Time) {
 		"ready", len(l.run.available()), "want", need, "step", l.committedStep())
 }
 
-// ErrGaveUp reports that a standalone job cannot train with the workers that it has.
+// ErrGaveUp reports that the job cannot train with the workers that it has.
 var ErrGaveUp = errors.New("the coordinator gave up")
 
 // limitWait ends a wait that has lasted WaitTimeout. The job starts with fewer workers than

@@ -3,11 +3,8 @@ package leader
 import (
 	"bytes"
 	"errors"
-	"fmt"
 	"io"
 	"log/slog"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -20,11 +17,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
-	"github.com/dptune/dpt/coordinator/internal/entry"
-	"github.com/dptune/dpt/coordinator/internal/policy"
-	"github.com/dptune/dpt/coordinator/internal/replicatest"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
-	"github.com/dptune/dpt/coordinator/job"
 )
 
 // A worker joins once any peer reaches it, and is quarantined if none does.
@@ -38,12 +31,7 @@ func TestUnreachableWorkerIsQuarantined(t *testing.T) {
 
 	f.manualProbes = true
 	newcomer := func(i int) *tracker.Worker {
-		f.connect(i, &coordpb.Ready{
-			JobId:       f.leader.run.jobID,
-			ModelDigest: f.leader.run.job.ModelDigest[:],
-			Numerics:    "n",
-			Engine:      "e",
-		})
+		f.connect(i, f.ready("n"))
 		return f.sessions[i]
 	}
 
@@ -137,51 +125,14 @@ func TestFirstGenerationFixesNumerics(t *testing.T) {
 	assert.Truef(t, slices.Equal(f.sessions[1:3], got), "ready are %v, want workers 1 and 2", namesOf(got))
 }
 
-// A later job of a queue starts below Nodes, but the first worker to load must not decide its numerics.
-func TestLaterJobWaitsForMostWorkersToLoad(t *testing.T) {
-	j := fleetJob(t, 3)
-	node := fleetNode(t, j)
-	earlier := tracker.NewWorker(&coordpb.Hello{WorkerId: "earlier", Addr: "10.0.9.9:7072"}, func(error) {})
-	earlier.Numerics = "gpu"
-	replicatest.Commit(t, node, generationStarted(node.Status(), []*tracker.Worker{earlier}))
-	replicatest.Commit(t, node, entry.JobCancelled(j.ID, ""))
-	j.ID = "later"
-	commitFleetJob(t, j, node)
-
-	f := emptyFleet(t, j, node, 4)
-	f.leader.cfg.Policy = policy.Policy{}
-	f.leader.cfg.MinNodes = 1
-	hello := &coordpb.Hello{WorkerId: "slow", Addr: "10.0.9.1:7072", Version: "v"}
-	f.leader.react(Event{Worker: tracker.NewWorker(hello, func(error) {}), Hello: hello})
-
-	f.connect(0, f.ready("gpu"))
-	require.False(t, f.leader.run.forming, "the job started while half of the workers were loading")
-
-	f.connect(1, f.ready("gpu"))
-	assert.True(t, f.leader.run.forming, "the job waits for a minority")
-}
-
-// A queued job without enough compatible workers releases them to other jobs, but does not fail.
-func TestIncompatibleWorkersBlockQueuedJob(t *testing.T) {
+func TestWaitReasonNamesIncompatibleWorkers(t *testing.T) {
 	j := fleetJob(t, 2)
 	f := emptyFleet(t, j, fleetNode(t, j), 2)
-	f.leader.cfg.Policy = policy.Policy{}
 	f.connect(0, f.ready("one"))
 	f.connect(1, f.ready("another"))
-	id := f.leader.run.jobID
-	waitAfter(t, f.leader.blockIfIncompatible, tieBreakTimeout)
-	require.NotNil(t, f.leader.run.job, "the job was blocked immediately")
 
-	waiting := f.leader.waitReason()
-	f.leader.blockIfIncompatible()
-	require.Nil(t, f.leader.run.job, "the job has ended or still holds the workers")
-	assert.LessOrEqual(t, f.leader.inFlight, 0, "the job has ended or still holds the workers")
-	assert.False(t, f.leader.node.Status().Over, "the job has ended or still holds the workers")
-
-	blocked, _ := f.leader.statusCache.Blocked.Load(id)
 	for _, want := range []string{`"one"`, `"another"`, "worker-00001", "--allow-mixed-numerics"} {
-		assert.Contains(t, waiting, want)
-		assert.Contains(t, fmt.Sprint(blocked), want)
+		assert.Contains(t, f.leader.waitReason(), want)
 	}
 }
 
@@ -207,7 +158,7 @@ func TestWaitingForLoadingWorkers(t *testing.T) {
 	j := fleetJob(t, 2)
 	f := emptyFleet(t, j, fleetNode(t, j), 2)
 	for i, want := range []string{"waiting for 2 workers; start one", "waiting for 2 workers to load the model"} {
-		f.connect(i, &coordpb.Ready{JobId: "another job", Engine: "e", Numerics: "n"})
+		f.greet(i)
 		got := f.leader.waitReason()
 		assert.Truef(t, strings.HasPrefix(got, want), "with %d loading workers, got %q, want %q", i+1, got, want)
 	}
@@ -226,26 +177,6 @@ func TestWaitingForReconnectingWorkers(t *testing.T) {
 
 	l.rejoinBy = time.Time{}
 	assert.Contains(t, l.waitReason(), "waiting for 1 worker; start one")
-}
-
-// An unreadable output directory blocks a queued job instead of failing it.
-func TestUnreadableOutputsBlockJob(t *testing.T) {
-	j := fleetJob(t, 1)
-	n := replicatest.OpenLeader(t, t.TempDir())
-	defer n.Close()
-
-	replicatest.Commit(t, n, entry.JobQueued(j.ID, "name", []byte("{}")))
-	l := fleetLeader(t, nil, n, 1)
-	l.life = t.Context()
-	l.cfg.Policy = policy.Policy{}
-	l.cfg.Out = t.TempDir()
-	l.cfg.Jobs = new(job.Cache)
-	require.NoError(t, os.MkdirAll(filepath.Join(l.cfg.Out, "name", "job.json"), 0o700))
-
-	q, _ := l.nextJob()
-	l.onLoaded(q.ID, j, nil)
-	require.Error(t, l.blocked[j.ID].reason)
-	assert.LessOrEqual(t, l.inFlight, 0)
 }
 
 // waitAfter calls begin, and lets the timers that it starts run for d on a fake clock.
@@ -284,7 +215,7 @@ func TestWaitTimeout(t *testing.T) {
 				f.connect(i, f.ready("n"))
 			}
 			if test.loading {
-				f.connect(test.workers, &coordpb.Ready{JobId: "an earlier job", Engine: "e", Numerics: "n"})
+				f.greet(test.workers)
 			}
 
 			waitAfter(t, f.leader.limitWait, test.waited)

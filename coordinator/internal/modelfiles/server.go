@@ -23,7 +23,6 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/internal/fsutil"
-	"github.com/dptune/dpt/internal/redact"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/tiny"
 )
@@ -40,7 +39,7 @@ const (
 // Server implements coordpb.ModelsServer.
 type Server struct {
 	coordpb.UnimplementedModelsServer
-	loaded func() *job.Handle
+	loaded func() *job.Job
 	logger *slog.Logger
 	slots  slots
 
@@ -48,14 +47,13 @@ type Server struct {
 }
 
 // NewServer returns a server for the model of the current job. loaded returns nil if there is none.
-func NewServer(loaded func() *job.Handle, logger *slog.Logger) *Server {
+func NewServer(loaded func() *job.Job, logger *slog.Logger) *Server {
 	return &Server{loaded: loaded, logger: logger, turnTimeout: turnTimeout}
 }
 
 type model struct {
 	fs.FS
-	dir   string // Empty for the embedded model.
-	roots fsutil.Roots
+	dir string // Empty for the embedded model.
 	// parsed holds the files that were parsed when the job was loaded.
 	parsed map[string][]byte
 }
@@ -65,14 +63,14 @@ func (m model) openWeights(name string, offset int64) (f io.ReadCloser, err erro
 	if m.dir == "" {
 		f, err = m.Open(name)
 	} else {
-		f, err = m.roots.Open(filepath.Join(m.dir, filepath.FromSlash(name))) // It may not fit in memory.
+		f, err = fsutil.Open(filepath.Join(m.dir, filepath.FromSlash(name))) // It may not fit in memory.
 	}
 	if err != nil {
 		return nil, err
 	}
 
 	// The file may have been replaced since the job was loaded.
-	if _, err := redact.RejectPrivateKey(f); err != nil {
+	if _, err := fsutil.RejectPrivateKey(f); err != nil {
 		return nil, errors.Join(fmt.Errorf("%s: %w", name, err), f.Close())
 	}
 	if _, err := f.(io.Seeker).Seek(offset, io.SeekStart); err != nil {
@@ -101,7 +99,7 @@ func (s *Server) find(digest []byte) (m model, err error) {
 		return model{FS: tiny.FS()}, nil
 	}
 
-	return model{j.Roots.DirFS(j.ModelPath), j.ModelPath, j.Roots, j.ExportedFiles}, nil
+	return model{fsutil.DirFS(j.ModelPath), j.ModelPath, j.ExportedFiles}, nil
 }
 
 // Describe implements coordpb.ModelsServer.
@@ -113,7 +111,7 @@ func (s *Server) Describe(_ context.Context, m *coordpb.DescribeModel) (*coordpb
 	files, err := describe(from)
 	if err != nil {
 		s.logger.Error("failed to read the model for a worker", "reason", err)
-		return nil, status.Errorf(codes.Unavailable, "the coordinator cannot read the model: %s", redact.Message(err))
+		return nil, status.Errorf(codes.Unavailable, "the coordinator cannot read the model: %s", err)
 	}
 	return files, nil
 }
@@ -195,7 +193,7 @@ func (s *Server) Fetch(m *coordpb.FetchModel, stream grpc.ServerStreamingServer[
 	}
 	if err != nil {
 		s.logger.Error("weights not sent", "reason", err)
-		return status.Errorf(codes.Unavailable, "the coordinator cannot read the model: %s", redact.Message(err))
+		return status.Errorf(codes.Unavailable, "the coordinator cannot read the model: %s", err)
 	}
 	defer f.Close()
 
@@ -249,7 +247,7 @@ func (s *Server) send(f io.Reader, stream grpc.ServerStreamingServer[coordpb.Mod
 			return nil
 		} else if err != nil {
 			s.logger.Error("weights not sent", "reason", err)
-			return status.Errorf(codes.Unavailable, "the coordinator cannot read the model: %s", redact.Message(err))
+			return status.Errorf(codes.Unavailable, "the coordinator cannot read the model: %s", err)
 		}
 	}
 }

@@ -52,9 +52,9 @@ func fetch(ctx context.Context, s *Server, m *coordpb.FetchModel) (*reader, <-ch
 	return r, ended
 }
 
-func serve(t *testing.T) (*Server, *job.Handle) {
-	j := &job.Handle{Info: &job.Info{ModelPath: modeltest.Dir(t), ModelDigest: ids.Digest{1}}}
-	return NewServer(func() *job.Handle { return j }, slog.New(slog.DiscardHandler)), j
+func serve(t *testing.T) (*Server, *job.Job) {
+	j := &job.Job{ModelPath: modeltest.Dir(t), ModelDigest: ids.Digest{1}}
+	return NewServer(func() *job.Job { return j }, slog.New(slog.DiscardHandler)), j
 }
 
 func TestFilesArriveFromAnyOffset(t *testing.T) {

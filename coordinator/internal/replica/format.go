@@ -14,11 +14,11 @@ import (
 
 // format is the only version of a state directory that this build reads. Change it when existing
 // directories would be misread, or when an earlier build would misread new ones.
-const format = "5"
+const format = "6"
 
 // ErrFormat reports a state directory that this build cannot read.
 var ErrFormat = errors.New("another version of dpt wrote it; continue with that version, or start a new run " +
-	"from the old run's adapter in another directory; a queue needs only a new state directory")
+	"from the old run's adapter in another directory")
 
 // checkFormat returns an ErrFormat unless dir has the current format or no log yet. It reports
 // whether the format is recorded.
@@ -49,7 +49,7 @@ func checkFormat(dir string) (recorded bool, _ error) {
 // untouched, so that the version which wrote it can still use it.
 func markFormat(dir string) error {
 	// A directory from someone else could link the files with fixed names to any file of the user's.
-	for _, name := range []string{"format", "raft.db", "raft.db.shrunk", "recorded.json"} {
+	for _, name := range []string{"format", "raft.db", "raft.db.shrunk"} {
 		if err := owned.RefuseLink(filepath.Join(dir, name)); err != nil {
 			return err
 		}
@@ -61,7 +61,7 @@ func markFormat(dir string) error {
 	}
 
 	// Everything that a replica writes follows the format, so these names would be the user's files.
-	for _, name := range []string{"raft.db.shrunk", snapshotsDir, "blobs", "recorded.json"} {
+	for _, name := range []string{"raft.db.shrunk", snapshotsDir, "blobs"} {
 		path := filepath.Join(dir, name)
 		if _, err := os.Lstat(path); err == nil {
 			return &owned.ForeignError{Path: path}

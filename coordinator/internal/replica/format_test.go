@@ -21,7 +21,7 @@ func TestNamedPipeIsNoFormat(t *testing.T) {
 }
 
 func TestLinkInTheStateDirectoryIsRefused(t *testing.T) {
-	for _, name := range []string{"format", "raft.db", "raft.db.shrunk", "recorded.json"} {
+	for _, name := range []string{"format", "raft.db", "raft.db.shrunk"} {
 		dir := t.TempDir()
 		target := filepath.Join(t.TempDir(), "missing")
 		require.NoError(t, os.Symlink(target, filepath.Join(dir, name)))

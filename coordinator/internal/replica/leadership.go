@@ -43,6 +43,9 @@ func (n *Node) Leadership() <-chan bool { return n.leadership }
 // IsLeader reports whether this replica considers itself the leader. The result may be stale.
 func (n *Node) IsLeader() bool { return n.raft.State() == raft.Leader }
 
+// IsCaughtUpLeader reports whether this replica leads, and has passed a Barrier in this term.
+func (n *Node) IsCaughtUpLeader() bool { return n.IsLeader() && n.caughtUp.Load() == n.Term() }
+
 // Term is raft's current term.
 func (n *Node) Term() uint64 { return n.raft.CurrentTerm() }
 

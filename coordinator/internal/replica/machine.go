@@ -44,11 +44,11 @@ func (n *Node) View(f func(m *fsm.Machine)) {
 	f(n.machine.fsm)
 }
 
-// Status summarizes the current job as of the last applied entry.
+// Status summarizes the job as of the last applied entry.
 type Status struct {
-	JobID           string // JobID is empty before the first job.
+	JobID           string // JobID is empty before the job starts.
 	Started         bool
-	Over            bool         // Over is set if the job has ended for any reason.
+	Over            bool         // Over is set if the job has finished or failed.
 	Finished        bool         // Finished is set if the job completed or stopped early.
 	Failure         *fsm.Failure // Failure is set after a permanent failure.
 	Step            ids.Step     // Step is the last committed step.
@@ -59,9 +59,9 @@ type Status struct {
 	Initial         *fsm.Best       // See fsm.Machine.Initial.
 	Incomplete      *fsm.Best       // See fsm.Machine.Incomplete.
 	Exhausted       bool            // Exhausted is set if early stopping has triggered.
-	Generation      ids.Generation  // Generation is the latest generation of any job.
+	Generation      ids.Generation  // Generation is the latest generation.
 	Workers         int             // Workers is the size of that generation.
-	FirstGeneration ids.Generation  // FirstGeneration is the last generation before this job.
+	FirstGeneration ids.Generation  // FirstGeneration is the last generation before the job was started or resumed.
 	Numerics        string          // Numerics is the job's numerics class, once it is known.
 	MixedFrom       ids.Step        // MixedFrom is the first step with another class, or 0.
 	State           []byte          // State is the trainer state at Step, unless it is a blob.

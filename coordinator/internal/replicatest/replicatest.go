@@ -47,7 +47,7 @@ func Commit(t testing.TB, n *replica.Node, entries ...*fsmpb.Entry) {
 	}
 }
 
-// Start returns the entries that queue and start a job of total steps, with a generation of one
+// Start returns the entries that start a job of total steps, with a generation of one
 // worker.
 func Start(total int64) []*fsmpb.Entry {
 	state := []byte("state 0")
@@ -63,7 +63,6 @@ func Start(total int64) []*fsmpb.Entry {
 
 	generation := &fsmpb.GenerationStarted{Generation: 1, Members: []*fsmpb.Member{{Id: "w", Addr: "w:1"}}}
 	return []*fsmpb.Entry{
-		{Body: &fsmpb.Entry_JobQueued{JobQueued: &fsmpb.JobQueued{JobId: "job", Name: "job", Request: job.Spec}}},
 		{Body: &fsmpb.Entry_JobStarted{JobStarted: job}},
 		{Body: &fsmpb.Entry_GenerationStarted{GenerationStarted: generation}},
 	}

@@ -36,7 +36,7 @@ func TestUnfinishedMessagesCostLittle(t *testing.T) {
 		coordpb.Blobs_Store_FullMethodName,
 		coordpb.Blobs_Fetch_FullMethodName, // Server streaming.
 		coordpb.Models_Fetch_FullMethodName,
-		coordpb.Jobs_Submit_FullMethodName, // Unary.
+		coordpb.JobService_Status_FullMethodName, // Unary.
 	}
 
 	node := replicatest.OpenLeader(t, t.TempDir())

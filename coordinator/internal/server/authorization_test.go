@@ -14,7 +14,7 @@ func TestEveryMethodRequiresRole(t *testing.T) {
 	for _, Server := range []grpc.ServiceDesc{
 		coordpb.Coordinator_ServiceDesc,
 		coordpb.Replicas_ServiceDesc,
-		coordpb.Jobs_ServiceDesc,
+		coordpb.JobService_ServiceDesc,
 		coordpb.Blobs_ServiceDesc,
 		coordpb.Models_ServiceDesc,
 		coordpb.Tokens_ServiceDesc,

@@ -122,8 +122,7 @@ func (d *directory) observe(e *endpoint, m *coordpb.CoordinatorMessage) *generat
 	defer d.mu.Unlock()
 
 	switch b := m.Body.(type) {
-	case *coordpb.CoordinatorMessage_Welcome, *coordpb.CoordinatorMessage_Idle,
-		*coordpb.CoordinatorMessage_EndGeneration:
+	case *coordpb.CoordinatorMessage_EndGeneration:
 		e.leaveGeneration()
 	case *coordpb.CoordinatorMessage_StartGeneration:
 		e.leaveGeneration()

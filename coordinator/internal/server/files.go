@@ -14,32 +14,33 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/internal/leader"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/internal/net/dial"
 )
 
-// Files implements coordpb.JobsServer.
+// Files implements coordpb.JobServiceServer.
 func (srv *Server) Files(m *coordpb.ListFiles, stream grpc.ServerStreamingServer[coordpb.JobFile]) error {
 	defer srv.holdExit()()
-	j, names, err := srv.findOutputs(stream.Context(), m.Job)
+	names, err := srv.findOutputs(stream.Context())
 	if err != nil {
 		return err
 	}
 	if len(names) == 0 {
-		return srv.relayToHolder(j, &coordpb.ListFiles{Job: j.Id}, stream)
+		return srv.relayToHolder(m, stream)
 	}
 
 	for _, name := range names {
-		file, err := outputs.OpenFile(srv.outputDir(j), name)
+		file, err := outputs.OpenFile(srv.opts.Out, name)
 		if err != nil {
-			return srv.fileError(m.Job, err)
+			return srv.fileError(err)
 		}
 
 		digest := sha256.New()
 		size, err := io.Copy(digest, cancelableReader{file, stream})
 		file.Close()
 		if err != nil {
-			return srv.fileError(m.Job, err)
+			return srv.fileError(err)
 		}
 
 		if err := stream.Send(&coordpb.JobFile{Path: name, Size: size, Sha256: digest.Sum(nil)}); err != nil {
@@ -50,22 +51,22 @@ func (srv *Server) Files(m *coordpb.ListFiles, stream grpc.ServerStreamingServer
 	return nil
 }
 
-// ReadFile implements coordpb.JobsServer.
+// ReadFile implements coordpb.JobServiceServer.
 func (srv *Server) ReadFile(m *coordpb.ReadJobFile, stream grpc.ServerStreamingServer[coordpb.FileChunk]) error {
 	defer srv.holdExit()()
-	j, names, err := srv.findOutputs(stream.Context(), m.Job)
+	names, err := srv.findOutputs(stream.Context())
 	if err != nil {
 		return err
 	}
 	if len(names) == 0 {
-		return srv.relayToHolder(j, &coordpb.ReadJobFile{Job: j.Id, Path: m.Path, Offset: m.Offset}, stream)
+		return srv.relayToHolder(m, stream)
 	}
 
-	file, err := outputs.OpenFile(srv.outputDir(j), m.Path)
+	file, err := outputs.OpenFile(srv.opts.Out, m.Path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return status.Errorf(codes.NotFound, "job %s has no file %.200q", m.Job, m.Path)
+		return status.Errorf(codes.NotFound, "the job has no file %.200q", m.Path)
 	} else if err != nil {
-		return srv.fileError(m.Job, err)
+		return srv.fileError(err)
 	}
 	defer file.Close()
 
@@ -84,7 +85,7 @@ func (srv *Server) ReadFile(m *coordpb.ReadJobFile, stream grpc.ServerStreamingS
 		if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 			return nil
 		} else if err != nil {
-			return srv.fileError(m.Job, err)
+			return srv.fileError(err)
 		}
 	}
 }
@@ -102,59 +103,57 @@ func (r cancelableReader) Read(p []byte) (int, error) {
 	return r.Reader.Read(p)
 }
 
-// ownFilesKey is the request header with which the leader asks a follower for its own copy of a
-// job's files. The leader names the job by its ID, so a follower that lags cannot mistake it.
+// ownFilesKey is the request header with which one replica asks another for its own copy of the
+// files. Its value is the job's ID, so that a replica which lags cannot serve an earlier result.
 const ownFilesKey = "dpt-own-files"
 
-func wantsOwnFiles(ctx context.Context) bool {
-	return len(metadata.ValueFromIncomingContext(ctx, ownFilesKey)) > 0
-}
+// errNoFiles is the answer of replicas whose output directories lack the result.
+var errNoFiles = status.Error(codes.NotFound, "the coordinator does not have the job's files, or not its result; they "+
+	"were moved or deleted, or dpt_run_files.json no longer lists them")
 
-// findOutputs returns a job and the files to download. There are none if the job has ended and this
-// replica lacks its outputs.
-func (srv *Server) findOutputs(ctx context.Context, ref string) (j *coordpb.Job, names []string, err error) {
-	if !wantsOwnFiles(ctx) {
-		if err := srv.requireCurrentJobs(ctx); err != nil {
-			return nil, nil, err
+// findOutputs returns the files to download. There are none if the job has ended, this replica lacks
+// its outputs, and the others have yet to be asked.
+func (srv *Server) findOutputs(ctx context.Context) (names []string, err error) {
+	askedFor := metadata.ValueFromIncomingContext(ctx, ownFilesKey)
+	relayed := len(askedFor) > 0
+	if !relayed {
+		if err := srv.requireCurrentJob(ctx); err != nil {
+			return nil, err
 		}
 	}
+	if reason := srv.opts.Status.StartFailure.Load(); reason != nil {
+		return nil, leader.CannotStartError(*reason)
+	}
 
-	settled := srv.outputsComplete(ref)
-	j = srv.job(ref)
-	active := j.GetStatus() == coordpb.StatusQueued || j.GetStatus() == coordpb.StatusRunning
+	recorded := srv.opts.Status.Recorded.Load()
+	j := srv.job()
+	running := j.Status == coordpb.StatusRunning && !relayed
 	switch {
-	case j == nil:
-		return nil, nil, noSuchJob(ref)
-	case active && !wantsOwnFiles(ctx):
-		names, err = outputs.AdapterFiles(srv.outputDir(j), j.Id)
-	case settled:
-		names, err = outputs.FinalFiles(srv.outputDir(j), j.Id, j.Status == coordpb.StatusFinished)
+	case running:
+		names, err = outputs.AdapterFiles(srv.opts.Out, j.Id)
+	case recorded && (!relayed || askedFor[0] == j.Id):
+		names, err = outputs.FinalFiles(srv.opts.Out, j.Id, j.Status == coordpb.StatusFinished)
 	default:
-		return nil, nil, status.Errorf(codes.Unavailable, "replica %s has not written all files of job %s yet",
-			srv.node.ID(), j.Name)
+		return nil, status.Errorf(codes.Unavailable, "replica %s has not written the job's files yet", srv.node.ID())
 	}
 
-	if err != nil {
-		return nil, nil, srv.fileError(j.Name, err)
+	switch {
+	case err != nil:
+		return nil, srv.fileError(err)
+	case len(names) == 0 && running:
+		return nil, status.Error(codes.Aborted, "the job has saved no trained adapter yet; wait for an evaluation "+
+			"with a new best score, or for the job to end")
+	case len(names) == 0 && relayed:
+		return nil, errNoFiles
 	}
-	if active && len(names) == 0 {
-		return nil, nil, status.Errorf(codes.Aborted, "job %s is %s and has saved no trained adapter yet; wait for "+
-			"an evaluation with a new best score, or for the job to end", j.Name, j.Status)
-	}
-	return j, names, nil
+	return names, nil
 }
 
-// relayToHolder answers a call from the first other replica that has the job's files. A replica whose
-// disk was replaced lacks those of earlier jobs. It does not redirect the client, which may reach
-// only one replica, as through a forwarded port.
-func (srv *Server) relayToHolder(j *coordpb.Job, request proto.Message, stream grpc.ServerStream) error {
-	failure := status.Errorf(codes.NotFound, "the coordinator has no files for job %s (%s), or not its result; they "+
-		"were moved, deleted or never written, or dpt_run_files.json no longer lists them", j.Name, j.Status)
-	if wantsOwnFiles(stream.Context()) {
-		return failure
-	}
-
-	ctx := metadata.AppendToOutgoingContext(stream.Context(), ownFilesKey, "true")
+// relayToHolder answers a call from the first other replica that has the job's files. It does not
+// redirect the client, which may reach only one replica, as through a forwarded port.
+func (srv *Server) relayToHolder(request proto.Message, stream grpc.ServerStream) error {
+	failure := errNoFiles
+	ctx := metadata.AppendToOutgoingContext(stream.Context(), ownFilesKey, srv.node.Status().JobID)
 	method, _ := grpc.MethodFromServerStream(stream)
 	for _, addr := range srv.node.Membership().WorkerAddrs() {
 		conn, err := srv.opts.Dial(addr)
@@ -168,19 +167,15 @@ func (srv *Server) relayToHolder(j *coordpb.Job, request proto.Message, stream g
 		}
 
 		if status.Code(err) != codes.NotFound {
-			failure = status.Errorf(codes.Aborted, "no available replica has the files of job %s; try again when "+
-				"%s is ready: %s", j.Name, addr, dial.Reason(err))
+			failure = status.Errorf(codes.Aborted, "no available replica has the job's files; try again when "+
+				"%s is ready: %s", addr, dial.Reason(err))
 		}
 	}
 	return failure
 }
 
 // fileError logs err and returns an error that does not expose its details to the client.
-func (srv *Server) fileError(job string, err error) error {
-	srv.logger.Warn("failed to read job files", "job", job, "reason", err)
-	return status.Errorf(codes.Unavailable, "cannot read the files of job %s; see the coordinator's log", job)
-}
-
-func noSuchJob(ref string) error {
-	return status.Errorf(codes.NotFound, "no job has the name or id %.200q; dpt status lists them", ref)
+func (srv *Server) fileError(err error) error {
+	srv.logger.Warn("failed to read the job's files", "reason", err)
+	return status.Error(codes.Unavailable, "cannot read the job's files; see the coordinator's log")
 }

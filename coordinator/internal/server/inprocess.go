@@ -33,7 +33,7 @@ func (srv *Server) serveInProcess() (*inProcessConn, error) {
 	}
 
 	s := &inProcessConn{link: &srv.link, local: local, server: grpc.NewServer()}
-	coordpb.RegisterJobsServer(s.server, srv)
+	coordpb.RegisterJobServiceServer(s.server, srv)
 	coordpb.RegisterReplicasServer(s.server, srv)
 	coordpb.RegisterTokensServer(s.server, srv.tokens)
 	go func() { _ = s.server.Serve(l) }()

@@ -137,7 +137,7 @@ func retryable(caller context.Context, err error) error {
 // relays reports whether a method may be relayed. Membership changes may not, because replicas lack
 // the admin role.
 func relays(method string) bool {
-	return strings.HasPrefix(method, "/"+coordpb.Jobs_ServiceDesc.ServiceName+"/") ||
+	return strings.HasPrefix(method, "/"+coordpb.JobService_ServiceDesc.ServiceName+"/") ||
 		method == coordpb.Replicas_Members_FullMethodName
 }
 

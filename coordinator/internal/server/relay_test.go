@@ -17,10 +17,10 @@ import (
 
 // silentLeader accepts watchers and never sends them an update.
 type silentLeader struct {
-	coordpb.UnimplementedJobsServer
+	coordpb.UnimplementedJobServiceServer
 }
 
-func (silentLeader) Watch(_ *coordpb.WatchJob, stream coordpb.Jobs_WatchServer) error {
+func (silentLeader) Watch(_ *coordpb.WatchJob, stream coordpb.JobService_WatchServer) error {
 	<-stream.Context().Done()
 	return nil
 }
@@ -30,7 +30,7 @@ func newTestLink(t *testing.T) *leaderLink {
 	testutil.Watchdog(t)
 	listener := testutil.Listen(t)
 	server := grpc.NewServer()
-	coordpb.RegisterJobsServer(server, silentLeader{})
+	coordpb.RegisterJobServiceServer(server, silentLeader{})
 	go func() { _ = server.Serve(listener) }()
 	t.Cleanup(server.Stop)
 
@@ -54,7 +54,7 @@ func TestChangeOfLeaderIsNotACancellation(t *testing.T) {
 	link := newTestLink(t)
 	conn, err := link.connect("old")
 	require.NoError(t, err)
-	jobs := coordpb.NewJobsClient(conn)
+	jobs := coordpb.NewJobServiceClient(conn)
 
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
@@ -81,7 +81,7 @@ func TestWatcherOfAFormerLeaderIsReleased(t *testing.T) {
 	link := newTestLink(t)
 	conn, err := link.connect("old")
 	require.NoError(t, err)
-	stream, err := coordpb.NewJobsClient(conn).Watch(t.Context(), &coordpb.WatchJob{})
+	stream, err := coordpb.NewJobServiceClient(conn).Watch(t.Context(), &coordpb.WatchJob{})
 	require.NoError(t, err)
 
 	link.keepOnly("old")

@@ -67,7 +67,7 @@ func (srv *Server) changeMembers(
 		return nil, status.Error(codes.FailedPrecondition,
 			"this coordinator runs without replication, which must be configured at its first start")
 	}
-	if err := srv.requireLeader(ctx, false); err != nil {
+	if err := srv.requireLeader(ctx); err != nil {
 		return nil, err
 	}
 
@@ -174,7 +174,7 @@ func (srv *Server) ReportLoad(_ context.Context, m *coordpb.LoadReport) (*coordp
 	return srv.RecordLoad(m), nil
 }
 
-// RecordLoad stores a replica's report, and summarizes those for the same term and job.
+// RecordLoad stores a replica's report, and summarizes those for the same term.
 func (srv *Server) RecordLoad(m *coordpb.LoadReport) *coordpb.LoadSummary {
 	srv.mu.Lock()
 	srv.loads[m.Id] = m
@@ -196,14 +196,14 @@ func (srv *Server) RecordLoad(m *coordpb.LoadReport) *coordpb.LoadSummary {
 	return summary
 }
 
-// LoadsLike returns each voter's report for the term and job of m. One without a report is loading.
+// LoadsLike returns each voter's report for the term of m. One without a report is loading.
 func (srv *Server) LoadsLike(m *coordpb.LoadReport) (reports []*coordpb.LoadReport) {
 	members, _ := srv.node.Membership().Members() // It fails only when raft has stopped.
 	srv.mu.Lock()
 	defer srv.mu.Unlock()
 	for _, member := range members {
 		r := srv.loads[member.ID]
-		if r == nil || r.Term != m.Term || r.Job != m.Job {
+		if r == nil || r.Term != m.Term {
 			r = &coordpb.LoadReport{Id: member.ID}
 		}
 		if member.Voter {

@@ -39,14 +39,15 @@ func (srv *Server) Session(stream coordpb.Coordinator_SessionServer) error {
 			return s.serve(stream)
 		}
 
-		if srv.isLastJob() {
+		if reason := srv.opts.Status.StartFailure.Load(); reason != nil {
+			return leader.CannotStartError(*reason)
+		}
+		if srv.isFinal() {
 			s := srv.node.Status()
 			if s.Failure != nil {
 				return leader.JobFailedError(s.Failure)
 			}
-			if s.Finished {
-				return stream.Send(leader.FinishMessage(s.Step))
-			}
+			return stream.Send(leader.FinishMessage(s.Step))
 		}
 
 		if id, addr := srv.node.Leader(); id != "" && id != srv.node.ID() && addr != "" {

@@ -47,7 +47,7 @@ func (s *tokenServer) authority(ctx context.Context) (*auth.Authority, error) {
 		return nil, status.Error(codes.FailedPrecondition, "this coordinator has no CA for join tokens; start it "+
 			"with TLS and without a certificate of your own")
 	}
-	if err := s.srv.requireLeader(ctx, false); err != nil {
+	if err := s.srv.requireLeader(ctx); err != nil {
 		return nil, err
 	}
 
@@ -283,16 +283,15 @@ func (s *tokenServer) checkStored(token auth.Token, now time.Time, renewal bool)
 
 // checkToken rejects a certificate that was issued for a revoked or unknown token.
 func (srv *Server) checkToken(id string) error {
-	upToDate := srv.leading() != nil // Otherwise this replica may not have applied the token yet.
-	if preset := srv.opts.PresetToken; preset != nil && preset.ID == id {
-		upToDate = false // A worker of an earlier run may arrive before the token is stored.
-	}
+	// A worker that stays may arrive with its certificate before this run has stored the preset token.
+	isPreset := srv.opts.PresetToken != nil && srv.opts.PresetToken.ID == id
+	upToDate := srv.node.IsCaughtUpLeader() // Otherwise this replica may not have applied the token yet.
 
 	t, found := srv.token(id)
 	switch {
 	case t.Revoked:
 		return status.Error(codes.PermissionDenied, tokenError(id, "was revoked").Error())
-	case found:
+	case found, upToDate && isPreset:
 		return nil
 	case upToDate:
 		return status.Error(codes.PermissionDenied, tokenError(id, "belongs to another run").Error())

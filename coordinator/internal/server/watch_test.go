@@ -14,7 +14,6 @@ import (
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
-	"github.com/dptune/dpt/coordinator/internal/entry"
 	"github.com/dptune/dpt/coordinator/internal/fsm"
 	"github.com/dptune/dpt/coordinator/internal/fsm/fsmpb"
 )
@@ -56,29 +55,17 @@ func apply(t *testing.T, m *fsm.Machine, e *fsmpb.Entry) {
 	require.NoError(t, err)
 }
 
-// startedMachine returns a machine that runs a job of 10 steps, with ID "id" and name "name".
+// startedMachine returns a machine that runs a job of 10 steps.
 func startedMachine(t *testing.T, spec string) *fsm.Machine {
 	t.Helper()
 	state := []byte("state")
 	digest := ids.SumState(state)
 
 	m := fsm.New()
-	apply(t, m, entry.JobQueued("id", "name", []byte(`{}`)))
 	apply(t, m, &fsmpb.Entry{Body: &fsmpb.Entry_JobStarted{JobStarted: &fsmpb.JobStarted{
 		JobId: "id", Spec: []byte(spec), TotalSteps: 10, StepsPerEpoch: 10, State: state, StateDigest: digest[:],
 	}}})
 	return m
-}
-
-func TestResumedJobIsNotSettled(t *testing.T) {
-	written := func(id string) bool { return id == "id" }
-	m := startedMachine(t, `{}`)
-
-	apply(t, m, entry.JobCancelled("id", ""))
-	assert.True(t, isSettled(m, "name", written), "after the job has ended")
-
-	apply(t, m, entry.JobResumed("id", []byte(`{}`)))
-	assert.False(t, isSettled(m, "name", written), "while it waits to start again")
 }
 
 func TestSecondsLeftIgnoresTheHeadFit(t *testing.T) {

@@ -20,22 +20,23 @@ const maxEvents = 1024
 // Cache holds the latest cluster status and events. It is safe for concurrent use, and the zero
 // value is empty. Stored messages must not be modified.
 type Cache struct {
-	// Starting is set until a standalone job has started with this replica's settings. Until then,
-	// the log may describe an earlier job.
+	// Starting is set until the job has started with this replica's settings. Until then, the log may
+	// describe an earlier job, which clients are not shown: one that waits for the new job would take
+	// its status.
 	Starting atomic.Bool
-	// MayReplace is set while the start may yet replace that earlier job. Clients are not shown the job
-	// then, because one that waits for the new job would take its status or its name.
-	MayReplace atomic.Bool
+	// StartFailure holds the reason why the job cannot start, once that is final.
+	StartFailure atomic.Pointer[string]
+	// Recorded is set once the job has ended and this replica has written its outputs.
+	Recorded atomic.Bool
 	// ReadyWorkers is the number of workers that have loaded the model.
 	ReadyWorkers atomic.Int32
-	// Blocked maps the ID of a job that cannot be loaded yet to the reason, a string.
-	Blocked sync.Map
 	// Ticked is when the event loop started or last handled its timer, or nil if it is not running.
 	Ticked atomic.Pointer[time.Time]
 	// LastStep is when the latest step was computed, or when this leader took over the job.
 	LastStep atomictime.Time
-	// Computed is nil unless a generation has computed steps between commits.
-	Computed atomic.Pointer[Computed]
+	// Computed holds the recent steps of a job that commits rarely, in ascending order. Some may be
+	// committed by now.
+	Computed atomic.Pointer[[]*coordpb.JobStep]
 
 	mu      sync.Mutex
 	stage   string                  // See SetStage.
@@ -43,20 +44,15 @@ type Cache struct {
 	events  []*coordpb.ClusterEvent // Oldest first, each later than the one before.
 }
 
-// Computed holds the recent steps of a job that commits rarely. Some may be committed by now.
-type Computed struct {
-	Job   string
-	Steps []*coordpb.JobStep // Steps is in ascending order.
-}
-
-// Uncommitted returns the computed steps of a job after the committed one.
-func (c *Cache) Uncommitted(job string, committed int64) []*coordpb.JobStep {
-	computed := c.Computed.Load()
-	if computed == nil || computed.Job != job {
+// Uncommitted returns the computed steps after the committed one.
+func (c *Cache) Uncommitted(committed int64) []*coordpb.JobStep {
+	stored := c.Computed.Load()
+	if stored == nil {
 		return nil
 	}
-	i := sort.Search(len(computed.Steps), func(i int) bool { return computed.Steps[i].Step > committed })
-	return computed.Steps[i:]
+	steps := *stored
+	i := sort.Search(len(steps), func(i int) bool { return steps[i].Step > committed })
+	return steps[i:]
 }
 
 // The speed of a step is stale after staleFactor times its duration, and at least after minStale.
@@ -72,7 +68,7 @@ func (c *Cache) StaleFor(stepTime time.Duration) time.Duration {
 	return 0
 }
 
-// SetStage records what the loading of a job is doing.
+// SetStage records what the loading of the job is doing.
 func (c *Cache) SetStage(stage string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -21,13 +21,12 @@ import (
 //	(any member)   Suspended     it is a straggler ([Worker.Suspend])
 //	Suspended      Ready         it responds ([Worker.Resume]); an earlier backoff still applies
 //	(any)          Incompatible  its model or numerics do not match ([Tracker.Reject])
-//	(any)          Loading       the job ends ([Tracker.Reset])
 type State int
 
 const (
-	// Loading means that the worker is loading the model or waiting for a job.
+	// Loading means that the worker is loading the model or waiting for the job to start.
 	Loading State = iota
-	// Incompatible means that the worker cannot run the current job.
+	// Incompatible means that the worker cannot run the job, and is being disconnected.
 	Incompatible
 	// Probing means that peers are testing the worker's all-reduce address.
 	Probing

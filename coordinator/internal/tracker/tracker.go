@@ -112,25 +112,12 @@ func (t *Tracker) Admit(w *Worker) {
 	t.startProbe(w)
 }
 
-// Reject marks a worker as incompatible with the current job.
+// Reject marks a worker as incompatible with the job.
 func (t *Tracker) Reject(w *Worker, reason string) {
 	t.removeReady(w)
 	w.reason = reason
 	w.probe = nil
 	w.state = Incompatible
-}
-
-// Reset returns all workers to [Loading] when a job ends, and discards their speed estimates.
-func (t *Tracker) Reset() {
-	t.ready = nil
-	for _, w := range t.workers {
-		w.reason = ""
-		w.probe = nil
-		w.state = Loading
-		w.Numerics = ""
-		w.Throughput = Throughput{}
-		w.Uploads = Uploads{}
-	}
 }
 
 func (t *Tracker) removeReady(w *Worker) {

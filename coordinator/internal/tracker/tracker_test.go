@@ -91,16 +91,6 @@ func TestReadyIsSorted(t *testing.T) {
 	assert.Equal(t, []string{"a", "c", "d"}, namesOf(tr.ready))
 	assert.True(t, tr.Has(workers["a"]))
 	assert.False(t, tr.Has(again))
-
-	workers["a"].Numerics = "x"
-	workers["a"].Speed = 5
-	tr.Reset()
-	a := workers["a"]
-	assert.Empty(t, tr.ready)
-	assert.Falsef(t, a.IsReady(), "a is %+v", a)
-	assert.Empty(t, a.Numerics)
-	assert.Zero(t, a.Speed)
-	assert.Truef(t, tr.Has(a), "a is %+v", a)
 }
 
 func TestAvailableFallsBackToQuarantined(t *testing.T) {
@@ -275,7 +265,6 @@ func TestStateTransitions(t *testing.T) {
 			{func() { w.Resume(&coordpb.Suspended{}) }, Quarantined},
 			{wait, Ready},
 			{func() { tr.Reject(w, "wrong model") }, Incompatible},
-			{tr.Reset, Loading},
 		} {
 			step.do()
 			require.Equalf(t, step.want, w.State(time.Now()), "transition %d", i)

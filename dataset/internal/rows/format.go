@@ -15,7 +15,7 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 
-	"github.com/dptune/dpt/internal/redact"
+	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/internal/setting"
 	"github.com/dptune/dpt/internal/sysmem"
 )
@@ -57,7 +57,7 @@ var decompressors = map[string]func(r io.Reader) (io.Reader, error){
 }
 
 // errTruncated reports a compressed stream that ends early.
-var errTruncated = redact.SafeError("the compressed file is truncated; download or copy it again")
+var errTruncated = errors.New("the compressed file is truncated; download or copy it again")
 
 func explainTruncation(err error) error {
 	if errors.Is(err, io.ErrUnexpectedEOF) {
@@ -95,7 +95,7 @@ func Open(f fs.File, r io.Reader, name string, opt Options) (Reader, error) {
 		return nil, err
 	}
 
-	r, err := redact.RejectPrivateKey(r)
+	r, err := fsutil.RejectPrivateKey(r)
 	if err != nil {
 		return nil, err
 	}
@@ -137,8 +137,8 @@ func (d Dialect) decode(f fs.File, r io.Reader, name string) (_ fs.File, _ io.Re
 		for i, order := range []string{"be", "le"} {
 			// An ASCII character has its zero byte at offset i.
 			if head[i] == 0 && head[i+2] == 0 && head[1-i] != 0 {
-				err := setting.Errorf("the text looks like UTF-16; set %s to utf-16%s", encodingOption, order)
-				return nil, nil, "", redact.Safe(err)
+				return nil, nil, "", setting.Errorf("the text looks like UTF-16; set %s to utf-16%s",
+					encodingOption, order)
 			}
 		}
 	}

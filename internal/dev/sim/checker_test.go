@@ -17,18 +17,18 @@ type References map[string]*Reference
 
 // Reference is the result of a fault-free run.
 type Reference struct {
-	Steps     []coordinator.StepRecord
-	History   string   // Digest over all steps.
-	Adapter   string   // Digest of adapter.safetensors.
-	Scores    []string // The untuned model's metrics, followed by each evaluation's results.
-	Different bool     // The job was trained on DifferentData.
+	Steps   []coordinator.StepRecord
+	History string   // Digest over all steps.
+	Adapter string   // Digest of adapter.safetensors.
+	Scores  []string // The untuned model's metrics, followed by each evaluation's results.
 }
 
 // specKey identifies a job by its canonical spec: its settings, data and model.
 func specKey(spec []byte) string { return ids.Sum(spec).Short() }
 
-// ledger records the checker's observations of one job. It is guarded by world.mu.
+// ledger records the checker's observations of the job. It is guarded by world.mu.
 type ledger struct {
+	key       string                              // See specKey.
 	want      *Reference                          // Nil in the reference run itself.
 	got       *Reference                          // Nil until the job's outputs are checked.
 	steps     map[ids.Step]coordinator.StepRecord // Committed steps as first seen.
@@ -36,17 +36,21 @@ type ledger struct {
 	mixed     bool                                // Rounding may differ from the reference run.
 }
 
-// ledgerOf returns the ledger of the job with a canonical spec. w.mu is held.
+// ledgerOf returns the ledger of the job, which must have the canonical spec. w.mu is held.
 func (w *world) ledgerOf(spec []byte) *ledger {
 	key := specKey(spec)
-	if w.ledgers[key] == nil {
-		w.ledgers[key] = &ledger{want: w.References[key], steps: map[ids.Step]coordinator.StepRecord{}}
-		w.ledgers[key].mixed = len(w.plan.OtherNumerics) > 0
-		if w.References != nil && w.References[key] == nil {
-			w.violationLocked("no reference run has the job %s", spec)
-		}
+	if w.ledger == nil {
+		w.ledger = &ledger{key: key, want: w.References[key], steps: map[ids.Step]coordinator.StepRecord{}}
+		w.ledger.mixed = len(w.plan.OtherNumerics) > 0
 	}
-	return w.ledgers[key]
+
+	switch {
+	case w.ledger.key != key:
+		w.violationLocked("a second job has started: %s", spec)
+	case w.References != nil && w.ledger.want == nil:
+		w.violationLocked("no reference run has the job %s", spec)
+	}
+	return w.ledger
 }
 
 // violation records a broken invariant.
@@ -98,26 +102,21 @@ func (w *world) checkGeneration(p *process, g ids.Generation, workers int, after
 	}
 
 	// Only a disagreement or the fit of a head involves more workers than a batch has micro-batches.
-	needsAll := w.plan.Byzantine != "" || w.plan.fails() || w.plan.Head || w.plan.usesQueue()
+	needsAll := w.plan.Byzantine != "" || w.plan.fails() || w.plan.Head
 	if most := w.settings().BatchSize; workers > most && !needsAll && w.Coordinator == nil {
 		w.violationLocked("%v starts generation %d of %d workers, want at most %d", p, g, workers, most)
 	}
 
-	if !w.plan.usesQueue() { // In queue mode, the callback does not identify the job.
-		w.checkResume(p, g, after)
-	}
+	w.checkResume(p, g, after)
 	w.lastGeneration = g
 }
 
-// checkResume verifies the step from which a standalone job's generation resumes. w.mu must be
-// held.
+// checkResume verifies the step from which a generation resumes. w.mu must be held.
 func (w *world) checkResume(p *process, g ids.Generation, after ids.Step) {
-	// There is at most one ledger. p may not have it yet, because a leader can be ahead of its recorder.
-	for _, l := range w.ledgers {
-		if after < l.lastKnown {
-			w.violationLocked("%v starts generation %d after step %d, but step %d was reported as committed",
-				p, g, after, l.lastKnown)
-		}
+	// p may not have the ledger yet, because a leader can be ahead of its recorder.
+	if l := w.ledger; l != nil && after < l.lastKnown {
+		w.violationLocked("%v starts generation %d after step %d, but step %d was reported as committed",
+			p, g, after, l.lastKnown)
 	}
 
 	// Steps that were planned but not committed are repeated.
@@ -177,7 +176,7 @@ func (w *world) checkCommit(p *process, r coordinator.StepRecord) {
 		return
 	}
 
-	i := int(r.Step - l.want.Steps[0].Step) // The reference of an extension starts after the original job.
+	i := int(r.Step - 1)
 	if i < 0 || i >= len(l.want.Steps) {
 		w.violationLocked("%v: the reference run has no step %d", p, r.Step)
 		return
@@ -197,38 +196,28 @@ func (w *world) checkCommit(p *process, r coordinator.StepRecord) {
 }
 
 // checkEnd verifies the final state and completes the report. winner is the coordinator that
-// finished the standalone job, or nil.
+// finished the job, or nil.
 func (w *world) checkEnd(winner *process) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
-	for _, f := range w.plan.Flaws {
-		if f.Kind != Blocking {
-			w.history.blockable = append(w.history.blockable, f.Job)
-		}
-	}
-
-	w.history.blockable = append(w.history.blockable, w.Blockable...)
-	if !w.history.linearizable() {
-		w.violationLocked("the client history is not linearizable")
-	}
-	if winner != nil && len(w.ledgers) != 1 {
-		w.violationLocked("%v has finished, and %d jobs were reported, want one", winner, len(w.ledgers))
-	}
-
 	w.report.Processes = len(w.processes)
-	w.report.Calls = len(w.history.calls)
-	for key, l := range w.ledgers {
-		if winner != nil && !w.plan.fails() {
-			if err := l.checkOutputs(winner.out, winner.result.StateDigest.String()); err != nil {
-				w.violationLocked("%v: %v", winner, err)
-			}
+	l := w.ledger
+	if l == nil {
+		if winner != nil {
+			w.violationLocked("%v has finished, but no job was reported", winner)
 		}
-		w.report.Commits += len(l.steps)
-		if l.got != nil {
-			l.got.Different = len(w.plan.Flaws) > 0
-			w.report.References[key] = l.got
+		return
+	}
+
+	if winner != nil && !w.plan.fails() {
+		if err := l.checkOutputs(winner.out, winner.result.StateDigest.String()); err != nil {
+			w.violationLocked("%v: %v", winner, err)
 		}
+	}
+	w.report.Commits = len(l.steps)
+	if l.got != nil {
+		w.report.References[l.key] = l.got
 	}
 }
 

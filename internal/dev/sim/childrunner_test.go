@@ -42,7 +42,6 @@ type outcome struct {
 	Trace      []string
 	Took       float64 // seconds of simulated time
 	Commits    int
-	Calls      int
 	Processes  int
 	Redone     int
 	MaxRedone  int
@@ -122,6 +121,9 @@ func memoryDir() string {
 	return ""
 }
 
+// differentData is the directory in Options.Data that holds other examples of the same task.
+const differentData = "different"
+
 // dataDir returns a directory with a small data set: a coordinator reads all of it at each start.
 // Its evaluations have six chunks.
 var dataDir = sync.OnceValue(func() string {
@@ -130,7 +132,7 @@ var dataDir = sync.OnceValue(func() string {
 	}
 	dir := filepath.Join(scratchDir(), dataName)
 	writeData(dir, 16)
-	writeData(filepath.Join(dir, DifferentData), 17)
+	writeData(filepath.Join(dir, differentData), 17)
 	return dir
 })
 
@@ -173,7 +175,7 @@ func runPlan(t *testing.T, plan Plan, options Options) (rep *Report) {
 // madeReferences caches the result of references. The tests run sequentially.
 var madeReferences References
 
-// references returns the reference results of all standalone and queued jobs.
+// references returns the reference results of all plans' jobs.
 func references(t *testing.T) References {
 	t.Helper()
 	if madeReferences != nil {
@@ -181,7 +183,7 @@ func references(t *testing.T) References {
 	}
 
 	refs := References{}
-	plans := ReferenceQueuePlans()
+	var plans []Plan
 	for _, evaluate := range []bool{false, true} {
 		withHead := ReferencePlan(evaluate)
 		withHead.Head = true
@@ -242,7 +244,6 @@ func TestChild(t *testing.T) {
 			Trace:      rep.Trace,
 			Took:       rep.Took.Seconds(),
 			Commits:    rep.Commits,
-			Calls:      rep.Calls,
 			Processes:  rep.Processes,
 			Redone:     rep.Redone,
 			MaxRedone:  rep.MaxRedone,

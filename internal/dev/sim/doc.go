@@ -15,9 +15,9 @@
 //     a third of the seeds also suspend all of them at once, for up to a day.
 //   - A Byzantine worker, in a third of the seeds with at least three workers. It computes NaNs,
 //     alters or drops messages, blames its peers or is unreachable.
-//   - Clients of a job queue, in a sixth of the seeds. A job's files may be missing, different or
-//     blocking on one replica. Half of the replicas load jobs in processes that keep crashing.
-//     Once the queue has drained, replicas restart between idle periods.
+//   - The job's data, which a restarted replica may find changed.
+//   - A user, in a sixth of the seeds. All processes then stay after the job, and replicas restart
+//     between idle periods.
 //   - Scheduling. On the patched runtime, goroutines pause at channel operations in a third of the
 //     seeds, and in more of those that stress starts and ends.
 //
@@ -39,10 +39,9 @@
 //   - No process exits unexpectedly, and only the Byzantine worker is evicted.
 //   - The final state, history digest, evaluations and adapter file match the reference run.
 //   - metrics.jsonl has each step once, and each example once per epoch.
-//   - Queue operations are linearizable, a job fails only because of its own files, and every
-//     replica with intact files writes its outputs.
-//   - Every replica of an idle queue becomes ready.
-//   - Once a standalone job has ended, every process exits, even one that starts afterward.
+//   - A status has every step that was committed before it was requested.
+//   - Every replica that stays writes its outputs, and becomes ready after a restart.
+//   - Once the job has ended, every other process exits, even one that starts afterward.
 //   - While no fault is in effect, a majority and a worker commit a step within a bounded time, every
 //     welcomed worker learns the job's outcome, and every coordinator's watcher keeps up.
 //   - A coordinator's watcher ends with it.

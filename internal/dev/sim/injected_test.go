@@ -24,7 +24,6 @@ func TestInjectedBugs(t *testing.T) {
 		{injected.AcceptReportOutOfOrder, 119},
 		{injected.ServeStaleRead, 78},
 		{injected.SkipFileComparison, 542},
-		{injected.ExitOnInvalidJob, 338},
 		{injected.TrustSingleFailure, 21},
 		{injected.SkipQuarantine, 123},
 		{injected.SkipLogChecksum, 187},

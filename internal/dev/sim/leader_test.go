@@ -123,13 +123,14 @@ func TestMajoritySuffices(t *testing.T) {
 
 	for seed := uint64(1); plans > 0; seed++ {
 		plan := faultPlan(seed)
-		if plan.Replicas == 1 || plan.usesQueue() {
+		if plan.Replicas == 1 || plan.Stay {
 			continue
 		}
 
 		plans--
 		plan.Faults = slices.DeleteFunc(plan.Faults, needsAll)
 		plan.FailingWrite = nil
+		plan.WrongData = false
 		at := between(seededRand(seed, "outage"), time.Second, faultWindow)
 		plan.Faults = append(plan.Faults, Fault{At: at, For: outage, Kind: Hang, Host: Leader})
 		rep := mustPass(t, plan)

@@ -48,7 +48,7 @@ func (w *world) onTerm(p *process) {
 	}
 }
 
-// monitor checks every second that the standalone job advances, and that its watchers are served.
+// monitor checks every second that the job advances, and that its watchers are served.
 func (w *world) monitor() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -114,7 +114,7 @@ func (p *process) watch(cfg *coordinator.Config) (await func()) {
 	ctx, giveUp := context.WithCancel(context.Background())
 	var following sync.WaitGroup
 	cfg.Connected = func(conn grpc.ClientConnInterface) {
-		following.Go(func() { watcher.Follow(ctx, coordpb.NewJobsClient(conn)) })
+		following.Go(func() { watcher.Follow(ctx, coordpb.NewJobServiceClient(conn)) })
 	}
 
 	return func() {
@@ -195,9 +195,9 @@ func (s *sessionTracker) Step(worker.StepStats) {}
 // exit.
 func (s *sessionTracker) isOwedOutcome() bool { return s.welcomed && s.beganAt >= s.world.calmSince }
 
-// isOutcome reports whether a process has ended with the outcome that the standalone job must have.
+// isOutcome reports whether a process has ended with the outcome that the job must have.
 func (w *world) isOutcome(err error) bool {
-	if w.plan.usesQueue() {
+	if w.plan.Stay {
 		return false
 	}
 	if !w.plan.fails() {

@@ -38,11 +38,12 @@ type Plan struct {
 	OneAddress bool
 	// OtherNumerics names the workers of a second numerics class.
 	OtherNumerics []string
-	// Users holds one script per queue client. If it is empty, the coordinator runs a standalone
-	// job.
-	Users [][]Call
-	Flaws []Flaw
-	// IdleRestarts are applied in turn once the queue has drained. Each At is the idle period before
+	// Stay keeps all processes running after the job, which a user watches.
+	Stay bool
+	// WrongData gives other examples to the first replica that restarts after a commit. It must refuse
+	// them, and its next process finds the right ones again.
+	WrongData bool
+	// IdleRestarts are applied in turn once a job with Stay has finished. Each At is the idle period before
 	// the restart.
 	IdleRestarts []Fault
 	// FailingWrite maps a replica to the one-based index of the log write that fails in its first
@@ -54,10 +55,10 @@ type Plan struct {
 	// Pauses is the chance in percent that a goroutine pauses when it first passes a channel
 	// operation. It has no effect without the runtime of command replay.
 	Pauses uint64
-	// SlowLoad and SlowOpen are the most extra time that a coordinator takes to load its standalone
-	// job, and a worker to open the model.
+	// SlowLoad and SlowOpen are the most extra time that a coordinator takes to load its job,
+	// and a worker to open the model.
 	SlowLoad, SlowOpen time.Duration
-	// DivergingLR, if not 0, is a learning rate at which the standalone job fails.
+	// DivergingLR, if not 0, is a learning rate at which the job fails.
 	DivergingLR float64
 	// LosesSuccessor makes a replica lose its power permanently, just as a leader that is still loading
 	// first hands over to it.
@@ -192,12 +193,11 @@ func faultPlan(seed uint64) Plan {
 		Evaluate:     r.IntN(3) == 0,
 	}
 
-	// One seed in six uses a queue, usually with three replicas.
-	if r := seededRand(seed, "queue"); r.IntN(6) == 0 {
+	// One seed in six stays after the job, usually with three replicas.
+	if r := seededRand(seed, "stay"); r.IntN(6) == 0 {
 		p.Replicas = pick(r, []int{1, 3, 3})
 		p.SlowSync = pick(r, []time.Duration{0, 100 * time.Millisecond})
-		p.addUsers(r)
-		p.addFlaws(r)
+		p.Stay = true
 		p.addIdleRestarts(r)
 	}
 
@@ -270,7 +270,7 @@ func faultPlan(seed uint64) Plan {
 		p.OtherNumerics = pick(r, [][]string{{"w2"}, {"w2", "w3"}, {"w3", "w4", "w5"}})
 	}
 
-	p.Head = p.Byzantine == "" && !p.usesQueue() && seededRand(seed, "head").IntN(8) == 0
+	p.Head = p.Byzantine == "" && seededRand(seed, "head").IntN(8) == 0
 	p.AllReduce = pick(seededRand(seed, "all-reduce"), []string{"", "", "direct", "direct", "ring"})
 	if r := seededRand(seed, "NAT"); r.IntN(4) == 0 {
 		p.OutboundOnly = pick(r, [][]string{{"w1"}, {"w2"}, {"w2", "w3"}, p.workers()})
@@ -285,9 +285,9 @@ func faultPlan(seed uint64) Plan {
 	p.addNarrowLink(seededRand(seed, "narrow link"))
 	p.addHangs(seededRand(seed, "hangs"))
 	p.addSuspensions(seededRand(seed, "suspensions"))
-	p.addLateMount(seededRand(seed, "late mount"))
 	p.addLateReport(seededRand(seed, "late report"))
-	if !p.usesQueue() {
+	p.WrongData = p.Replicas > 1 && seededRand(seed, "wrong data").IntN(4) == 0
+	if !p.Stay {
 		p.WaitTimeout = 90 * time.Second
 	}
 	sort.SliceStable(p.Faults, func(i, j int) bool { return p.Faults[i].At < p.Faults[j].At })
@@ -434,10 +434,7 @@ func (p *Plan) fault(r *rand.Rand) Fault {
 	return f
 }
 
-// usesQueue reports whether the coordinator runs in queue mode.
-func (p *Plan) usesQueue() bool { return len(p.Users) > 0 }
-
-// fails reports whether the standalone job must fail.
+// fails reports whether the job must fail.
 func (p *Plan) fails() bool { return p.DivergingLR != 0 }
 
 // coordinators returns the names of the replicas.
@@ -463,8 +460,8 @@ func (p *Plan) hosts() []string {
 		names = append(names, byzantineHost)
 	}
 	names = append(names, adminHost)
-	for i := range p.Users {
-		names = append(names, userHost(i))
+	if p.Stay {
+		names = append(names, userHost)
 	}
 
 	for _, f := range p.Faults {

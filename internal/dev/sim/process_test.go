@@ -57,9 +57,10 @@ type process struct {
 	powerLost       bool           // It ended in a power loss.
 	stopping        bool           // It was asked to stop.
 	diskFailing     bool           // A disk fault was injected.
+	hasWrongData    bool           // See Plan.WrongData.
 	diskLost        bool           // Its disk was erased.
 	left            []savedFile    // Its outputs at exit.
-	ledger          *ledger        // The current job's ledger, or nil.
+	ledger          *ledger        // Nil until it has started the job.
 	generationStart ids.Step       // The step from which its last generation resumed.
 	plansSent       ids.Step       // The number of steps planned in that generation.
 	lastKnown       ids.Step       // The last step that it reported, or -1.
@@ -192,6 +193,7 @@ func (p *process) workerConfig() worker.Config {
 		Logger:      p.logger(),
 		Dial:        p.dial,
 		WaitTimeout: p.world.plan.WaitTimeout,
+		Stay:        p.world.plan.Stay,
 		Mark:        p.mark,
 		Open: func(_ string, options model.Options) (worker.Backbone, error) {
 			time.Sleep(between(compute, time.Millisecond, 300*time.Millisecond))
@@ -263,8 +265,7 @@ func (p *process) coordinatorConfig(old *process) (cfg coordinator.Config, err e
 
 	cfg = coordinator.Config{
 		Settings:         w.settings(),
-		Queue:            w.plan.usesQueue(),
-		FindData:         p.findData,
+		Stay:             w.plan.Stay,
 		Nodes:            max(1, w.plan.Workers),
 		MinNodes:         1,
 		Listener:         p.host.listen(workerPort),
@@ -311,8 +312,10 @@ func (p *process) coordinatorConfig(old *process) (cfg coordinator.Config, err e
 	}
 
 	cfg.AllowMixedNumerics = len(w.plan.OtherNumerics) > 0
-	if w.plan.usesQueue() && p.rand("isolation").IntN(2) == 0 {
-		cfg.StartJobProcess = p.jobProcesses()
+	if w.plan.WrongData && !w.usedWrongData && len(w.report.CommitTimes) > 0 {
+		w.usedWrongData = true
+		p.hasWrongData = true
+		cfg.Settings.Data = filepath.Join(w.Data, differentData)
 	}
 	if w.plan.Large {
 		cfg.Storage.Inline = 1

@@ -307,3 +307,30 @@ func TestSuspensionDoesNotCountAsWaiting(t *testing.T) {
 	}
 	assert.NotContains(t, strings.Join(mustPass(t, plan).Trace, "\n"), "gives up")
 }
+
+// The only worker is killed 30 times before it can finish a step. The job must outlast that.
+func TestRepeatedlyFailingGenerations(t *testing.T) {
+	const kills, interval = 30, 7 * time.Second
+	plan := ReferencePlan(false)
+	for i := range time.Duration(kills) {
+		plan.Faults = append(plan.Faults, Fault{At: (i + 1) * interval, For: time.Second, Kind: Crash, Host: "w1"})
+	}
+
+	var start time.Time
+	rep := runPlan(t, plan, Options{
+		References: references(t),
+		ComputeTime: func(string, []model.Pair) time.Duration {
+			if start.IsZero() {
+				start = time.Now()
+			}
+			if time.Since(start) < kills*interval {
+				return interval
+			}
+			return time.Millisecond
+		},
+	})
+
+	trace := strings.Join(rep.Trace, "\n")
+	require.Empty(t, rep.Violations, trace)
+	require.Len(t, rep.References, 1, trace)
+}

@@ -28,9 +28,6 @@ type Options struct {
 	// Log adds all log lines of all processes to the trace.
 	Log bool
 
-	// Blockable names the jobs that others may overtake although their files have no flaw.
-	Blockable []string
-
 	// Settings changes the plan's job, if it is not nil.
 	Settings func(*job.Settings)
 	// ComputeTime, if not nil, overrides the random duration of a model call.
@@ -60,8 +57,7 @@ type Report struct {
 	Redone      int            // Repeated steps.
 	MaxRedone   int            // The most steps repeated after one failure.
 	Crashed     map[string]int // Crashes by crash point.
-	Calls       int            // Client calls that may have taken effect.
-	References  References     // The results of the jobs that finished.
+	References  References     // The result of the job, if it finished.
 }
 
 // Digest identifies the trace: two runs with equal digests saw the same events at the same times.

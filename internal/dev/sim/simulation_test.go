@@ -32,13 +32,12 @@ func TestSimulation(t *testing.T) {
 	g := newChildRunner(t, bug)
 	began := time.Now()
 	lastReport := began
-	var seeds, failed, commits, calls, processes, redone, most int
+	var seeds, failed, commits, processes, redone, most int
 	var took float64
 	crashed := map[string]int{}
 
 	g.runSeeds(t, from, n, func(o outcome) bool {
 		seeds++
-		calls += o.Calls
 		commits += o.Commits
 		processes += o.Processes
 		took += o.Took
@@ -69,8 +68,8 @@ func TestSimulation(t *testing.T) {
 	assert.Equalf(t, n, uint64(seeds), "%d seeds were run", seeds)
 
 	t.Logf("%d seeds in %v: %.0f s of simulated time, %d steps committed, %d repeated, "+
-		"at most %d after one failure, %d calls of queues, %d processes started, crashes at crash points: %v",
-		seeds, time.Since(began).Round(time.Millisecond), took, commits, redone, most, calls, processes, crashed)
+		"at most %d after one failure, %d processes started, crashes at crash points: %v",
+		seeds, time.Since(began).Round(time.Millisecond), took, commits, redone, most, processes, crashed)
 	if n >= 1000 {
 		for _, point := range slices.Concat(coordinator.Marks(), worker.Marks()) {
 			assert.NotZerof(t, crashed[point], "no process crashed at the point %q", point)

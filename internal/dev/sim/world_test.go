@@ -39,22 +39,21 @@ type world struct {
 	dim       int // The embedded model's d_model.
 	model     ids.Digest
 
-	ended   chan *process   // Delivers exited processes to the scheduler.
-	crashes chan crashEvent // Delivers crashes at crash points to the scheduler.
-	drained chan struct{}   // Closed when all queued jobs have ended and been checked.
-	over    chan struct{}   // Closed when the run is over.
-	history history
+	ended     chan *process   // Delivers exited processes to the scheduler.
+	crashes   chan crashEvent // Delivers crashes at crash points to the scheduler.
+	satisfied chan struct{}   // Closed when the user, or Options.Until, ends the run.
+	over      chan struct{}   // Closed when the run is over.
 
 	hangs    context.Context // Hung calls return once it is done.
 	endHangs context.CancelFunc
 
 	// These fields belong to the scheduler goroutine.
-	winner    *process // The first coordinator that has finished the standalone job.
+	winner    *process // The first coordinator that has finished the job.
 	tasks     taskHeap
 	taskCount int                      // The next task's sequence number.
 	slowdowns map[string]*atomic.Int64 // The compute slowdown of each host.
 
-	helpers sync.WaitGroup // Tracks sendGarbage, replace and useQueue.
+	helpers sync.WaitGroup // Tracks sendGarbage, replace and visit.
 
 	mu            sync.Mutex
 	report        *Report
@@ -66,11 +65,12 @@ type world struct {
 	corrupted     map[string]string   // Maps each corrupted item to its host.
 	joins         map[string]bool     // Hosts whose replica is a replacement.
 	shuttingDown  bool                // Events are no longer checked.
+	usedWrongData bool                // See Plan.WrongData.
 	lostSuccessor bool                // See Plan.LosesSuccessor.
 
 	// These fields hold the checker's observations.
-	leader         string // The replica that started the last generation.
-	ledgers        map[string]*ledger
+	leader         string         // The replica that started the last generation.
+	ledger         *ledger        // Nil until a coordinator has started the job.
 	lastGeneration ids.Generation // The last generation that was started.
 	lastPlanner    *process       // The process that started it.
 	terms          int            // How often a replica has started the leader's work.
@@ -101,8 +101,7 @@ func newWorld(plan Plan, options Options, dir string) *world {
 		flippedBits:  map[string]func(){},
 		corrupted:    map[string]string{},
 		joins:        map[string]bool{},
-		ledgers:      map[string]*ledger{},
-		drained:      make(chan struct{}),
+		satisfied:    make(chan struct{}),
 		over:         make(chan struct{}),
 	}
 
@@ -133,8 +132,8 @@ func (w *world) runScript() {
 		w.schedule(f.At, func() { w.inject(f) })
 	}
 
-	if w.plan.usesQueue() {
-		w.helpers.Go(w.useQueue)
+	if w.plan.Stay {
+		w.helpers.Go(w.visit)
 	} else if w.plan.Monitored {
 		w.schedule(time.Second, w.monitor)
 	}
@@ -164,7 +163,7 @@ func (w *world) pollUntil() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.Until(w.report.CommitTimes) {
-		close(w.drained)
+		close(w.satisfied)
 		return
 	}
 	w.schedule(w.now()+time.Second, w.pollUntil)
@@ -179,7 +178,7 @@ func (w *world) survivors() []*process {
 	})
 }
 
-// runScheduler runs scheduled tasks until the queue is drained or done returns true. It returns
+// runScheduler runs scheduled tasks until the run is satisfied or done returns true. It returns
 // false if the deadline passes first.
 func (w *world) runScheduler(deadline time.Duration, done func() bool) bool {
 	for w.now() < deadline && !done() {
@@ -191,7 +190,7 @@ func (w *world) runScheduler(deadline time.Duration, done func() bool) bool {
 		select {
 		case p := <-w.ended:
 			w.winner = cmp.Or(w.winner, w.handleEnd(p))
-		case <-w.drained:
+		case <-w.satisfied:
 			return true
 		case c := <-w.crashes:
 			w.schedule(w.now()+c.fault.For, func() { w.restart(c.process.name) })
@@ -293,6 +292,8 @@ func (w *world) handleEnd(p *process) (winner *process) {
 		w.recordLocked("%v exits after a hung pass", p)
 	case p.diskFailing, p.diskHung && errors.Is(p.err, coordinator.ErrDiskHung):
 		w.recordLocked("%v exits after a disk fault: %v", p, p.err)
+	case p.hasWrongData && errors.Is(p.err, coordinator.ErrOnlyThisReplica):
+		w.recordLocked("%v refuses its data", p)
 	case p.name == byzantineHost:
 		w.recordLocked("%v is evicted: %v", p, p.err)
 	case w.joins[p.name] && strings.Contains(fmt.Sprint(p.err), "was removed"):

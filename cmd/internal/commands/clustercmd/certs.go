@@ -45,8 +45,8 @@ func Certs() *cli.Command {
 	cmd.MaxArgs = 1 << 16
 	g := cmd.Group("Certificates")
 	g.String(&out, "out", "write the files to `DIR`, reusing its CA if it has one", cli.NotEmpty).Required()
-	g.Strings(&roles, "role", "grant `ROLE,...`: worker, replica (be a coordinator), user (manage jobs) or admin "+
-		"(manage jobs, replicas and tokens)", auth.CheckRole)
+	g.Strings(&roles, "role", "grant `ROLE,...`: worker, replica (be a coordinator), user (watch and fetch the "+
+		"job) or admin (also manage replicas and tokens)", auth.CheckRole)
 	g.Int(&days, "days", "make certificates valid for `N` days, but no longer than the CA",
 		cli.Between(1, 36500))
 	g.Int(&caDays, "ca-days", "make a new CA valid for `N` days", cli.Between(1, 36500))

@@ -32,7 +32,7 @@ func TestCoordAddAndRemove(t *testing.T) {
 		{"coord remove --id a --coord " + workA, "replica a is the only one"},
 		{"coord", "want list, add, remove, recover or help"},
 		{"coord move", "dpt coord: unknown command move, did you mean remove?"},
-		{"coord recover --data-dir nowhere", "state directory nowhere: found no raft log"},
+		{"coord recover --state-dir nowhere", "state directory nowhere: found no raft log"},
 		{"coord add --id d --addr nowhere", "--addr nowhere: want HOST:PORT"},
 		{"coord add --id d --addr h:1 --token x", "token is malformed"},
 	} {

@@ -87,15 +87,15 @@ func Doctor() *cli.Command {
 
 		anyReplicaHealthy := slices.ContainsFunc(all[1:], func(f finding) bool { return f.remedy == "" })
 		sent := time.Now()
-		list, err := c.List(ctx, false)
+		current, err := c.Status(ctx)
 		if err == nil {
-			all = append(all, examineLeader(list, cli.Version(), sent, time.Now()))
+			all = append(all, examineLeader(current, cli.Version(), sent, time.Now()))
 			all = append(all, examineMembers(ctx, c)...)
-			for _, w := range list.Cluster.GetWorkers() {
-				all = append(all, examineWorker(w, list.Version))
+			for _, w := range current.Cluster.GetWorkers() {
+				all = append(all, examineWorker(w, current.Version))
 			}
-			if waiting := list.Cluster.GetWaiting(); waiting != "" {
-				all = append(all, finding{"the job", "is blocked", waiting})
+			if waiting := current.Cluster.GetWaiting(); waiting != "" {
+				all = append(all, finding{"the job", "cannot train", waiting})
 			}
 		} else if anyReplicaHealthy {
 			all = append(all, finding{"the coordinator", "has no reachable leader",
@@ -211,14 +211,14 @@ func examineMembers(ctx context.Context, c *client.Client) (list []finding) {
 
 // examineLeader checks the leader's version and clock, given when the request was sent and
 // answered.
-func examineLeader(list *coordpb.JobList, version string, sent, received time.Time) finding {
+func examineLeader(current *coordpb.JobStatus, version string, sent, received time.Time) finding {
 	f := finding{
-		machine: "leader " + list.Leader,
-		detail:  fmt.Sprintf("dpt %s, %s", list.Version, format.Count(len(list.Cluster.GetWorkers()), "worker")),
+		machine: "leader " + current.Leader,
+		detail:  fmt.Sprintf("dpt %s, %s", current.Version, format.Count(len(current.Cluster.GetWorkers()), "worker")),
 	}
-	if list.Time > 0 {
+	if current.Time > 0 {
 		// Only a timestamp outside the round trip proves that the clocks differ.
-		at := time.Unix(0, list.Time)
+		at := time.Unix(0, current.Time)
 		ahead := 0.0
 		if at.Before(sent) {
 			ahead = -sent.Sub(at).Seconds()
@@ -231,7 +231,7 @@ func examineLeader(list *coordpb.JobList, version string, sent, received time.Ti
 		}
 	}
 
-	if list.Version != version {
+	if current.Version != version {
 		f.remedy = "install the same build on both machines; this one has dpt " + version
 	}
 	return f

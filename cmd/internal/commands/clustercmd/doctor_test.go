@@ -32,8 +32,8 @@ func TestDoctorFindings(t *testing.T) {
 		}}}
 	}
 
-	list := func(ahead time.Duration) *coordpb.JobList {
-		return &coordpb.JobList{Leader: "a", Version: "v1", Time: now.Add(ahead).UnixNano()}
+	answer := func(ahead time.Duration) *coordpb.JobStatus {
+		return &coordpb.JobStatus{Leader: "a", Version: "v1", Time: now.Add(ahead).UnixNano()}
 	}
 
 	const year = 365 * 24 * time.Hour
@@ -49,11 +49,11 @@ func TestDoctorFindings(t *testing.T) {
 		{examineReplica("h1", status.Error(codes.DeadlineExceeded, "no answer"), &peer.Peer{}), "^PROBLEM .*firewall"},
 		{examineReplica("h1", status.Error(codes.PermissionDenied, "a worker"), reached(year)),
 			"^PROBLEM .*certificate"},
-		{examineLeader(list(0), "v1", now.Add(-time.Second), now), "^ok +leader a .*clock matches this"},
-		{examineLeader(list(time.Minute), "v1", now, now),
+		{examineLeader(answer(0), "v1", now.Add(-time.Second), now), "^ok +leader a .*clock matches this"},
+		{examineLeader(answer(time.Minute), "v1", now, now),
 			"^PROBLEM .*clock 1m00s ahead of this .*: synchronize the clocks"},
-		{examineLeader(list(-time.Minute), "v1", now, now), "^PROBLEM .*clock 1m00s behind"},
-		{examineLeader(list(0), "v2", now, now), "^PROBLEM .*install the same build"},
+		{examineLeader(answer(-time.Minute), "v1", now, now), "^PROBLEM .*clock 1m00s behind"},
+		{examineLeader(answer(0), "v2", now, now), "^PROBLEM .*install the same build"},
 		{examineWorker(&coordpb.Worker{Id: "w", Host: "h", State: "working", Engine: "e", Version: "v1"}, "v1"),
 			"^ok +worker w on h +working, has the job's model, engine e"},
 		{examineWorker(&coordpb.Worker{State: "unreachable", Reason: "timeout", Addr: "h:7", Version: "v1"}, "v1"),
@@ -93,7 +93,7 @@ func TestDoctorWithCoordinator(t *testing.T) {
 	code, out, errs := cmdtest.Run(t, nil, "doctor", "--coord", work+",127.0.0.1:1")
 	for _, want := range []string{
 		"ok +this machine +dpt ", "ok +" + work + " +leads, without TLS", `PROBLEM +127\.0\.0\.1:1 .*refused`,
-		"leader a .*clock matches this machine's", "PROBLEM +the job +is blocked: waiting for 1 worker; start one with",
+		"leader a .*clock matches this machine's", "PROBLEM +the job +cannot train: waiting for 1 worker; start one with",
 	} {
 		assert.Regexp(t, want, out)
 	}

@@ -21,7 +21,7 @@ func recoverCommand() *cli.Command {
 	cmd.Examples = []cli.Example{{Command: "dpt coord recover --state-dir runs/record/state"}}
 	g := cmd.Group("Replica")
 	g.String(&dir, "state-dir", "recover the raft log in `DIR`, usually OUT/state", cli.NotEmpty).
-		Required().Alias("data-dir")
+		Required()
 	log.Bind(g)
 
 	cmd.Run = func(_ context.Context, std cli.IO) error {

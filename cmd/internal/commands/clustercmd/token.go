@@ -38,7 +38,7 @@ func createTokenCommand() *cli.Command {
 	g := cmd.Group("Token")
 	g.Duration(&ttl, "ttl", "let new workers join for this long; workers that have joined stay",
 		cli.AtLeast(time.Second))
-	g.Choice(&role, "role", "let the holder join as a worker, or submit, watch and cancel jobs as a user",
+	g.Choice(&role, "role", "let the holder join as a worker, or only watch the job and fetch its outputs as a user",
 		string(auth.Worker), string(auth.User))
 	g.Bool(&bare, "token-only", "print only the token")
 

@@ -48,7 +48,7 @@ var splitNames = []string{"train", "val", "test"}
 // examples returns the training examples of "train" and the evaluation examples of other splits. It
 // returns nil if the split does not exist.
 func (f *dataFlags) examples(task dataset.Task, split string, log *slog.Logger) (examples, error) {
-	fsys, task, err := f.settings.OpenSplit(nil, task, split)
+	fsys, task, err := f.settings.OpenSplit(task, split)
 	if err != nil {
 		return nil, err
 	}

@@ -160,7 +160,7 @@ func (f *evalFlags) loadJobSplit(task dataset.Task) (*dataset.Split, error) {
 		return nil, err
 	}
 
-	fsys, task, err := s.OpenSplit(nil, own[0], f.split)
+	fsys, task, err := s.OpenSplit(own[0], f.split)
 	if err != nil {
 		return nil, err
 	}
@@ -238,8 +238,8 @@ func (f *evalFlags) loadEmptyTargets(fsys fs.FS, file string, task dataset.Task,
 func trainingOf(
 	run *outputs.JobFile, fsys fs.FS, file string, task dataset.Task, template dataset.Template,
 ) *dataset.Training {
-	if run.Chosen() != nil {
-		if train, err := run.Chosen().LoadTraining(task.Name(), template); err == nil {
+	if run != nil && run.Request != nil {
+		if train, err := run.Request.LoadTraining(task.Name(), template); err == nil {
 			return train
 		}
 	}

@@ -46,8 +46,8 @@ func (f *evalFlags) selectTasks(ctx context.Context, cmd *cli.Command, stderr io
 		return f.defineByColumns(ctx, cmd, stderr)
 	case cmd.Changed("source-prefix"):
 		return nil, cmd.Usagef(prefixIsRecorded)
-	case f.data == "" && f.run.Chosen() != nil && cli.Existing(f.run.Chosen().Data) == nil:
-		f.splits = f.run.Chosen()
+	case f.data == "" && f.run != nil && f.run.Request != nil && cli.Existing(f.run.Request.Data) == nil:
+		f.splits = f.run.Request
 	}
 
 	known := recorded.templateFor(tasks, f.template)
@@ -136,7 +136,7 @@ func (f *evalFlags) defineByColumns(ctx context.Context, cmd *cli.Command, stder
 	if isHeldOut(f.data) && f.valData == "" || dataset.IsDataFile(f.data) && f.split == "test" {
 		return tasks, nil
 	}
-	fsys, task, err := s.OpenSplit(nil, tasks[0], f.split)
+	fsys, task, err := s.OpenSplit(tasks[0], f.split)
 	if err != nil {
 		return nil, err
 	}

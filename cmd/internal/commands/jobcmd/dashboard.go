@@ -26,8 +26,8 @@ func Dashboard() *cli.Command {
 	cmd := cli.NewCommand("dpt dashboard", "[RUN_DIR | --coord ADDRESS]",
 		"Serve a dashboard on this machine and print its URL. The command connects to the coordinator with its own "+
 			"certificate, so the browser needs none. With RUN_DIR, it can also show and compare completed runs.")
-	cmd.Short = "Monitor jobs in a browser"
-	cmd.AcceptRunDir(holdsRuns)
+	cmd.Short = "Monitor a job in a browser"
+	cmd.AcceptRunDir()
 	cmd.Common = []string{"out", "coord", "token", "listen"}
 
 	cmd.Examples = []cli.Example{
@@ -87,8 +87,8 @@ func connectDashboard(ctx context.Context, cmd *cli.Command, f *flags.Coordinato
 	}
 	if offline {
 		files := rundir.Reader{Dir: f.Dir}
-		page.Watch(files.JobsClient())
-		_, err := readDir(ctx, cmd, files) // Report an invalid directory at startup.
+		page.WatchDir(files)
+		_, err := readDir(ctx, files) // Report an invalid directory at startup.
 		return err
 	}
 
@@ -97,10 +97,10 @@ func connectDashboard(ctx context.Context, cmd *cli.Command, f *flags.Coordinato
 		return err
 	}
 
-	if _, err := c.List(ctx, false); err != nil { // Report a wrong address or token at startup.
+	if _, err := c.Status(ctx); err != nil { // Report a wrong address or token at startup.
 		return err
 	}
-	page.Watch(coordpb.NewJobsClient(c))
+	page.Watch(coordpb.NewJobServiceClient(c))
 	page.WatchReplicas(coordpb.NewReplicasClient(c))
 	return nil
 }

@@ -106,8 +106,7 @@ func TestDashboardOffline(t *testing.T) {
 		"steps?job=..%2Fone": "found no run",
 	} {
 		_, text := getPage(t, user, address+path)
-		assert.Containsf(t, text, want, "%s, or a queue", path)
-		assert.NotContainsf(t, text, "dpt submit", "%s, or a queue", path)
+		assert.Contains(t, text, want, path)
 	}
 
 	// The event stream delivers the history and stays open.

@@ -1,2 +1,2 @@
-// Package jobcmd implements the commands that submit, inspect and manage jobs.
+// Package jobcmd implements the commands that watch a job and download its outputs.
 package jobcmd

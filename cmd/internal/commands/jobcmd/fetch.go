@@ -15,60 +15,53 @@ import (
 	"github.com/dptune/dpt/internal/format"
 )
 
+// resultDir is the default destination, and the directory within an archive.
+const resultDir = "result"
+
 // Fetch returns the "dpt fetch" command.
 func Fetch() *cli.Command {
 	var f flags.Coordinator
-	out := ""
+	out := resultDir
 	log := cli.DefaultLog()
-	cmd := cli.NewCommand("dpt fetch", "--coord ADDRESS [JOB] [--out DIR]",
+	cmd := cli.NewCommand("dpt fetch", "--coord ADDRESS [--out DIR]",
 		"Download the adapters, metrics and settings of a completed job and verify their SHA-256 digests. "+
 			"Of a running job, download the best adapter so far. "+
 			"Existing files are skipped and interrupted downloads resume.")
 	cmd.Short = "Download a job's output files"
 	cmd.Common = []string{"coord", "out", "token", "secret-file"}
-	cmd.MaxArgs = 1
 
 	cmd.Examples = []cli.Example{
-		{Command: "dpt fetch --coord trainer:7070 --token TOKEN rte-1 --out runs/rte-1"},
+		{Command: "dpt fetch --coord trainer:7070 --token TOKEN --out runs/rte"},
 		{
 			Text:    "Download from Kubernetes without port forwarding:",
-			Command: "kubectl exec dpt-coord-0 -- dpt fetch rte-1 --out - | tar x",
+			Command: "kubectl exec dpt-coord-0 -- dpt fetch --out - | tar x",
 		},
 	}
 
 	g := f.Bind(cmd)
-	g.String(&out, "out", "write the files to `DIR`, or as a tar archive to standard output if DIR is -", cli.NotEmpty).
-		DefaultText("the job's name")
+	g.String(&out, "out", "write the files to `DIR`, or as a tar archive to standard output if DIR is -", cli.NotEmpty)
 	log.Bind(cmd.Group("Logging"))
 
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
-		name, err := awaitJob(ctx, cmd, &f, false, log.Logger(std.Err))
-		if err != nil {
+		if err := f.Check(cmd); err != nil {
 			return err
-		}
-		if !filepath.IsLocal(name) || filepath.Base(name) != name { // It becomes a directory.
-			return cmd.Usagef("%q is not the name of a job", name)
-		}
-
-		if out == "" {
-			out = name
 		}
 
 		if out == "-" {
 			if cli.IsTerminal(std.Out) {
 				return cmd.Usagef("--out -: standard output is a terminal; redirect it or pipe it to tar x")
 			}
-			return fetchArchive(ctx, &f, name, log, std)
+			return fetchArchive(ctx, &f, log, std)
 		}
 
-		return fetchJob(ctx, &f, name, out, log, std)
+		return fetchJob(ctx, &f, out, log, std)
 	}
 
 	return cmd
 }
 
-// fetchArchive writes a tar archive of the job's directory to standard output.
-func fetchArchive(ctx context.Context, f *flags.Coordinator, job string, log cli.Log, std cli.IO) error {
+// fetchArchive writes a tar archive of the job's files to standard output.
+func fetchArchive(ctx context.Context, f *flags.Coordinator, log cli.Log, std cli.IO) error {
 	dir, err := os.MkdirTemp("", "dpt-fetch-")
 	if err != nil {
 		return err
@@ -76,7 +69,8 @@ func fetchArchive(ctx context.Context, f *flags.Coordinator, job string, log cli
 	defer os.RemoveAll(dir)
 
 	// Verify all files before writing any output.
-	if err := fetchJob(ctx, f, job, filepath.Join(dir, job), log, cli.IO{Out: io.Discard, Err: std.Err}); err != nil {
+	quiet := cli.IO{Out: io.Discard, Err: std.Err}
+	if err := fetchJob(ctx, f, filepath.Join(dir, resultDir), log, quiet); err != nil {
 		return err
 	}
 
@@ -88,7 +82,7 @@ func fetchArchive(ctx context.Context, f *flags.Coordinator, job string, log cli
 }
 
 // fetchJob downloads a job's files to dir and shows the progress.
-func fetchJob(ctx context.Context, f *flags.Coordinator, job, dir string, log cli.Log, std cli.IO) error {
+func fetchJob(ctx context.Context, f *flags.Coordinator, dir string, log cli.Log, std cli.IO) error {
 	line, _, logger := progress.WithLogger(std.Err, log)
 	defer line.Stop()
 
@@ -97,7 +91,7 @@ func fetchJob(ctx context.Context, f *flags.Coordinator, job, dir string, log cl
 		return err
 	}
 
-	total, err := c.Fetch(ctx, job, dir, func(p client.FetchProgress) {
+	total, err := c.Fetch(ctx, dir, func(p client.FetchProgress) {
 		line.Draw(p.Bytes, p.TotalBytes, fmt.Sprintf("file %d of %d", p.File, p.Files),
 			format.Bytes(p.Bytes)+" of "+format.Bytes(p.TotalBytes), p.Path)
 	})
@@ -107,7 +101,7 @@ func fetchJob(ctx context.Context, f *flags.Coordinator, job, dir string, log cl
 
 	line.Stop()
 	if total.Interim {
-		logger.Warn("the job has not ended, so this is only its best adapter so far", "job", job)
+		logger.Warn("the job has not ended, so this is only its best adapter so far")
 	}
 	_, err = fmt.Fprintf(std.Out, "%s: %s, %s\n", dir, format.Count(total.Files, "file"), format.Bytes(total.Bytes))
 	return err

@@ -10,7 +10,6 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/status/jobview"
-	"github.com/dptune/dpt/cmd/internal/status/rundir"
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
@@ -23,59 +22,48 @@ func Logs() *cli.Command {
 	var f flags.Coordinator
 	var follow bool
 	tail := 20
-	cmd := cli.NewCommand("dpt logs", "[RUN_DIR | --coord ADDRESS] [JOB]",
-		"Print a job's recent steps, its evaluations, and the worker events seen by the current leader. JOB is a "+
-			"name or ID. With --out, it defaults to the most recent job.")
+	cmd := cli.NewCommand("dpt logs", runUsage,
+		"Print a job's recent steps, its evaluations, and the worker events seen by the current leader. In a "+
+			"sweep, RUN is a number or a name, and defaults to the latest run.")
 	cmd.Short = "Print a job's steps, evaluations and events"
-	cmd.AcceptRunDir(holdsRuns)
-	cmd.MaxArgs = 1
-	cmd.Examples = []cli.Example{{Command: "dpt logs --coord trainer:7070 --token TOKEN -f rte-1"}}
-	g := f.BindWithDir(cmd)
+	cmd.Examples = []cli.Example{{Command: "dpt logs --coord trainer:7070 --token TOKEN -f"}}
+	g := bindRun(cmd, &f)
 	g.ShortBool(&follow, "follow", "f", "stream updates until the job ends")
 	g.Int(&tail, "tail", "start with the last `N` steps; 0 prints all, downsampled to 10,000",
 		cli.AtLeast(0))
 
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
+		if err := selectRun(ctx, cmd, &f); err != nil {
+			return err
+		}
 		printer := newLogPrinter(std.Out)
 		offline, err := isOffline(ctx, cmd, &f)
 		if err != nil {
 			return err
 		}
 		if offline {
-			return followFiles(ctx, cmd, f.Dir, follow, std.Err, func(j *coordpb.Job) error {
-				return printer.printFiles(f.Dir, j.GetName(), tail)
+			return followFiles(ctx, f.Dir, follow, std.Err, func(j *coordpb.Job) error {
+				return printer.printFiles(f.Dir, j, tail)
 			})
 		}
 
-		if err := f.Check(cmd); err != nil {
-			return err
-		}
 		var retries client.Config
 		if follow {
-			if err := checkBeforeWaiting(ctx, cmd, &f); err != nil {
-				return err
-			}
 			retries = retryOutages(&f, cli.DefaultLog().Logger(std.Err))
 		}
-		c, err := f.Client(retries)
+		c, err := f.Connect(cmd, retries)
 		if err != nil {
 			return err
 		}
 
-		name, err := selectJob(ctx, cmd, c, f.Dir != "")
+		current, err := c.Status(ctx)
 		if err != nil {
 			return err
 		}
 
-		const withDetails = false
-		list, err := c.List(ctx, withDetails, name)
-		if err != nil {
-			return err
-		}
-
-		req := &coordpb.WatchJob{Job: list.Jobs[0].Id, Points: 10_000}
+		req := &coordpb.WatchJob{Points: 10_000}
 		if tail > 0 {
-			req.AfterStep = max(0, list.Jobs[0].Step-int64(tail))
+			req.AfterStep = max(0, current.Job.Step-int64(tail))
 		}
 
 		if follow {
@@ -83,7 +71,7 @@ func Logs() *cli.Command {
 			return errors.Join(err, printer.err)
 		}
 
-		u, err := client.CurrentState(ctx, coordpb.NewJobsClient(c), req)
+		u, err := client.CurrentState(ctx, coordpb.NewJobServiceClient(c), req)
 		if err != nil {
 			return err
 		}
@@ -95,18 +83,8 @@ func Logs() *cli.Command {
 	return cmd
 }
 
-// printFiles prints what is new in a job's files below the output directory out.
-func (p *logPrinter) printFiles(out, name string, tail int) error {
-	dir := rundir.Reader{Dir: out}.JobDir(name)
-	if dir == "" {
-		return fmt.Errorf("--out %s: job %s has no files; list the jobs with dpt status --out %[1]s", out, name)
-	}
-
-	j, err := rundir.ReadJob(dir, name)
-	if err != nil {
-		return err
-	}
-
+// printFiles prints what is new in the files of the job j in dir.
+func (p *logPrinter) printFiles(dir string, j *coordpb.Job, tail int) error {
 	u := &coordpb.JobUpdate{Job: j, Evaluations: j.Evaluations}
 	after := int64(0)
 	if tail > 0 {

@@ -30,42 +30,52 @@ const refreshInterval = time.Second
 func Status() *cli.Command {
 	var f flags.Coordinator
 	var asJSON, watch bool
-	cmd := cli.NewCommand("dpt status", "[RUN_DIR | --coord ADDRESS] [JOB ...]",
-		"List completed, running and queued jobs, optionally filtered by name or ID. With --out, list the runs in a "+
-			"local directory, even if no coordinator is running. A sweep's runs can also be selected by number.")
-	cmd.Short = "List jobs and their progress"
-	cmd.AcceptRunDir(holdsRuns)
-	cmd.MaxArgs = 1 << 12
-
+	cmd := cli.NewCommand("dpt status", runUsage,
+		"Show a job's progress, workers, evaluations and settings. With a directory, no coordinator needs to run. "+
+			"For a sweep or another directory of runs, list them, or show the one whose number or name is RUN.")
+	cmd.Short = "Show a job's progress, workers and settings"
 	cmd.Examples = []cli.Example{
+		{Command: "dpt status runs/cb"},
 		{Command: "dpt status --coord trainer:7070 --token TOKEN --watch"},
-		{Text: "Check a local run:", Command: "dpt status --out runs/cb"},
-		{Text: "Show the third run of a sweep:", Command: "dpt status --out runs/table1 3"},
+		{Text: "Show the third run of a sweep:", Command: "dpt status runs/table1 3"},
 	}
 
-	g := f.BindWithDir(cmd)
-	g.Bool(&asJSON, "json", "print one JSON line per job, including its evaluations")
-	g.Bool(&watch, "watch", "refresh every second until interrupted")
+	g := bindRun(cmd, &f)
+	g.Bool(&asJSON, "json", "print one JSON line per run, including its evaluations")
+	g.Bool(&watch, "watch", "refresh every second until interrupted, without the settings")
 
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
+		if err := checkArgs(cmd, &f); err != nil {
+			return err
+		}
 		var cfg client.Config
 		if watch {
 			cfg = retryOutages(&f, cli.DefaultLog().Logger(std.Err))
 		}
-		read, err := newStatusSource(cmd, &f, cfg, asJSON)
+		read, err := newStatusSource(cmd, &f, cfg)
 		if err != nil {
 			return err
 		}
 
-		write := writeJobs
-		if asJSON {
-			write = writeJobLines
+		write := func(w io.Writer, s *rundir.Status) error {
+			j, err := namedRun(cmd, f.Dir, s)
+			listsRuns := s.Several && cmd.Arg(0) == ""
+			switch {
+			case err != nil:
+				return err
+			case asJSON && listsRuns:
+				return writeJobLines(w, s, s.Jobs...)
+			case asJSON:
+				return writeJobLines(w, s, j)
+			case listsRuns:
+				return writeRuns(w, s)
+			case watch:
+				return writeProgress(w, j, s)
+			}
+			return cmp.Or(writeProgress(w, j, s), writeSettings(w, j))
 		}
 		if watch {
-			if err := checkBeforeWaiting(ctx, cmd, &f); err != nil {
-				return err
-			}
-			return watchJobs(ctx, read, write, std)
+			return watchStatus(ctx, read, write, std)
 		}
 
 		s, err := read(ctx)
@@ -78,8 +88,10 @@ func Status() *cli.Command {
 	return cmd
 }
 
-// watchJobs prints the jobs periodically until ctx is done.
-func watchJobs(ctx context.Context, read statusSource, write func(io.Writer, *rundir.Status) error, std cli.IO) error {
+// watchStatus prints the status periodically until ctx is done.
+func watchStatus(
+	ctx context.Context, read statusSource, write func(io.Writer, *rundir.Status) error, std cli.IO,
+) error {
 	const cursorHome, clearLine, clearRest = "\x1b[H", "\x1b[K", "\x1b[J"
 	onTerminal := cli.IsTerminal(std.Out)
 	for {
@@ -109,20 +121,15 @@ func watchJobs(ctx context.Context, read statusSource, write func(io.Writer, *ru
 	}
 }
 
-// writeJobs prints a table of jobs and a summary line.
-func writeJobs(out io.Writer, s *rundir.Status) error {
+// writeRuns prints a table of runs and a summary line.
+func writeRuns(out io.Writer, s *rundir.Status) error {
 	w := cli.Printable(out)
-	if len(s.Jobs) == 0 {
-		_, err := fmt.Fprintf(w, "no job yet; %s\n", s.Summary)
-		return err
-	}
-
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	if s.RunNumbers != nil {
 		fmt.Fprint(table, "RUN\t")
 	}
 
-	fmt.Fprintln(table, "JOB\tSTATUS\tSTEP\tTIME\tLEFT\tLOSS\tSPEED\tBEST")
+	fmt.Fprintln(table, "NAME\tSTATUS\tSTEP\tTIME\tLEFT\tLOSS\tSPEED\tBEST")
 	for i, j := range s.Jobs {
 		var steps, elapsed, left, loss, speed string
 		if j.TotalSteps > 0 {
@@ -201,7 +208,7 @@ func sparesOf(c *coordpb.Cluster) map[string]string {
 // jobLine is the output format of dpt status --json.
 type jobLine struct {
 	Run         int                `json:"run,omitempty"`
-	Job         string             `json:"job"`
+	Job         string             `json:"job,omitempty"` // Job is the run's directory.
 	ID          string             `json:"id"`
 	Status      string             `json:"status"`
 	Reason      string             `json:"reason,omitempty"`
@@ -225,9 +232,10 @@ type jobLine struct {
 	Spares map[string]string `json:"spares,omitempty"`
 }
 
-func writeJobLines(w io.Writer, s *rundir.Status) error {
+// writeJobLines prints some of the jobs in s as JSON.
+func writeJobLines(w io.Writer, s *rundir.Status, jobs ...*coordpb.Job) error {
 	enc := json.NewEncoder(w)
-	for i, j := range s.Jobs {
+	for _, j := range jobs {
 		line := jobLine{
 			Job:         j.Name,
 			ID:          j.Id,
@@ -249,7 +257,7 @@ func writeJobLines(w io.Writer, s *rundir.Status) error {
 		}
 
 		if s.RunNumbers != nil {
-			line.Run = s.RunNumbers[i]
+			line.Run = s.RunNumbers[slices.Index(s.Jobs, j)]
 		}
 		if j.Status == coordpb.StatusRunning {
 			line.Stale = s.Stale
@@ -263,7 +271,7 @@ func writeJobLines(w io.Writer, s *rundir.Status) error {
 		}
 
 		if err := enc.Encode(line); err != nil {
-			return fmt.Errorf("job %s: %w", cmp.Or(j.Name, j.Id), err)
+			return err
 		}
 	}
 

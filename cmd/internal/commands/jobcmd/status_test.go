@@ -14,7 +14,6 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/commands/cmdtest"
-	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/status/rundir"
 	"github.com/dptune/dpt/cmd/internal/sweep"
 	"github.com/dptune/dpt/coordinator/coordpb"
@@ -54,16 +53,20 @@ func TestStatusOffline(t *testing.T) {
 		want []string // want holds regular expressions that must match.
 		not  string   // not must be absent from the output.
 	}{
-		{filepath.Join(runs, "one"), []string{`one +finished +4/8 +2\.0s +0\.3000`}, "no coordinator"},
+		{filepath.Join(runs, "one"), []string{
+			"^Status +finished", "^Step +4 of 8", `^Time +2\.0s`, `^Loss +0\.3000`, `^lr +0\.3`,
+		}, "no coordinator"},
 		{filepath.Join(runs, "two"), []string{
-			`two +stopped +2/8 +1\.0s +0\.1000 .* accuracy 70\.0 at step 2`, "^no coordinator is running",
+			"^Status +stopped", "^Step +2 of 8", `^Best +accuracy 70\.0 at step 2`, "^Note +no coordinator is running",
 		}, "  running"},
-		{runs, []string{`^one +finished`, `^two +stopped`}, ""},
-		{runs + " two", []string{`^two +stopped`}, "one "},
-		{table, []string{
-			"^1 .*seed1 +queued", `^2 .*seed2 +finished +4/8 .* f1 81\.2 at step 3`, "^1 of 3 runs finished",
+		{runs, []string{
+			`^one +finished +4/8 +2\.0s +0\.3000`, `^two +stopped +2/8 +1\.0s +0\.1000 .* accuracy 70\.0 at step 2`,
 		}, ""},
-		{table + " 2", []string{"^2 "}, "seed1"},
+		{runs + " two", []string{"^Run +two", "^Status +stopped"}, "finished"},
+		{table, []string{
+			"^1 .*seed1 +pending", `^2 .*seed2 +finished +4/8 .* f1 81\.2 at step 3`, "^1 of 3 runs finished",
+		}, ""},
+		{table + " 2", []string{"^Run +seed2", `f1 81\.2`}, "seed1"},
 	} {
 		out := cmdtest.MustRun(t, nil, append([]string{"status", "--out"}, testutil.Fields(test.args)...)...)
 		for _, want := range test.want {
@@ -83,23 +86,20 @@ func TestStatusOffline(t *testing.T) {
 	assert.Equal(t, 2, line.Run)
 	assert.Equal(t, "finished", line.Status)
 
-	out := cmdtest.MustRun(t, nil, "describe", "--out", table, "2")
-	assert.Contains(t, out, "f1 81.2", "unexpected output of describe")
-
-	out = cmdtest.MustRun(t, nil, "logs", "--out", runs, "two")
+	out := cmdtest.MustRun(t, nil, "logs", "--out", runs, "two")
 	assert.Contains(t, out, "step 2, epoch", "logs of a run that was killed")
 	assert.Contains(t, out, "evaluation after step 2: accuracy 70.0", "logs of a run that was killed")
-	assert.Contains(t, out, "two is stopped", "logs of a run that was killed")
+	assert.Contains(t, out, "is stopped", "logs of a run that was killed")
 
 	out = cmdtest.MustRun(t, nil, "wait", "--out", runs, "one")
-	assert.Truef(t, strings.HasPrefix(out, "one is finished"), "wait for a finished run: %s", out)
+	assert.Truef(t, strings.HasPrefix(out, "the job is finished"), "wait for a finished run: %s", out)
 
 	for args, want := range map[string]string{
 		"wait --out " + runs + " two":              "no coordinator is running",
-		"status --out " + table + " 4":             `no job has the name or id "4"`,
+		"status --out " + table + " 4":             `found no run "4"`,
 		"status --out " + t.TempDir():              "no run or sweep found",
 		"status --out " + table + " --coord h:1":   "--coord and --out are mutually exclusive",
-		"logs --out " + table + " 1":               "has no files",
+		"logs --out " + table + " 1":               "run seed1 has not started",
 		"status --out " + filepath.Join(runs, "x"): "does not exist",
 	} {
 		code, _, errs := cmdtest.Run(t, nil, testutil.Fields(args)...)
@@ -112,13 +112,10 @@ func TestDirectoryWithoutASlash(t *testing.T) {
 	t.Chdir(t.TempDir())
 	require.NoError(t, os.Rename(filepath.Dir(writeRun(t, "one", 0.3, "ab")), "runs"))
 	require.NoError(t, os.Rename(writeRun(t, "fetched", 0.3, "ab"), "fetched"))
-	require.NoError(t, os.Mkdir("empty", 0o700))
 	writePlan(t, "table")
 
 	assert.Regexp(t, `one +finished`, cmdtest.MustRun(t, nil, "status", "runs"))
 	assert.Contains(t, cmdtest.MustRun(t, nil, "status", "table"), "0 of 3 runs finished")
-	assert.False(t, holdsRuns("fetched"), "the files of a queue's job")
-	assert.False(t, holdsRuns("empty"))
 
 	cmdtest.WriteFile(t, "fetched", "job.json", "{")
 	_, _, log := cmdtest.Run(t, nil, "status", "fetched")
@@ -135,11 +132,9 @@ func TestStatusOfLocalRun(t *testing.T) {
 	require.NoError(t, err)
 	defer withdraw()
 
-	for _, command := range []string{"status", "describe"} {
-		out := cmdtest.Await(t, "", command, "--out", dir)
-		for _, want := range []string{dir, "running", "start one with dpt-worker --coord " + work} {
-			assert.Containsf(t, out, want, "dpt %s", command)
-		}
+	out := cmdtest.Await(t, "", "status", "--out", dir)
+	for _, want := range []string{dir, "running", "start one with dpt-worker --coord " + work} {
+		assert.Contains(t, out, want)
 	}
 
 	assert.Contains(t, cmdtest.Await(t, "", "logs", "--out", dir), "is running", "unexpected output of logs")
@@ -156,8 +151,8 @@ func TestTerminalEscapesAreSanitized(t *testing.T) {
 	event := &coordpb.ClusterEvent{Kind: "joined", Worker: evil, Host: evil, Reason: evil}
 
 	for name, write := range map[string]func(w io.Writer) error{
-		"status":   func(w io.Writer) error { return writeJobs(w, s) },
-		"describe": func(w io.Writer) error { return writeJob(w, j, s) },
+		"status of runs": func(w io.Writer) error { return writeRuns(w, s) },
+		"status":         func(w io.Writer) error { return writeProgress(w, j, s) },
 		"logs": func(w io.Writer) error {
 			p := newLogPrinter(w)
 			p.print(&coordpb.JobUpdate{Job: j, Cluster: cluster, Events: []*coordpb.ClusterEvent{event}})
@@ -203,28 +198,16 @@ func TestStatusExplainsTheSpeed(t *testing.T) {
 	s := &rundir.Status{Jobs: []*coordpb.Job{{Name: "j", Status: "running"}}, Cluster: cluster, Summary: "4 workers"}
 
 	var table, lines strings.Builder
-	require.NoError(t, writeJobs(&table, s))
+	require.NoError(t, writeRuns(&table, s))
 	assert.Contains(t, table.String(),
 		"4 workers\nbottleneck: the network\nspare b: it is slow\n2 spares: no work is left\n")
 
-	require.NoError(t, writeJobLines(&lines, s))
+	require.NoError(t, writeJobLines(&lines, s, s.Jobs...))
 	assert.Contains(t, lines.String(), `"bottleneck":"the network","spares":{"b":"it is slow","c":`)
 }
 
-func TestOnlyANamedCoordinatorIsAwaited(t *testing.T) {
-	check := func(args string) error {
-		var f flags.Coordinator
-		cmd := cli.NewCommand("dpt wait", "", "")
-		cmd.MaxArgs = 1
-		f.BindWithDir(cmd).Duration(&f.WaitTimeout, "wait-timeout", "")
-		require.NoError(t, cmd.Parse(strings.Fields("--insecure "+args)))
-		f.Addrs = []string{"127.0.0.1:1"} // The user may have a coordinator at the default address.
-		require.NoError(t, f.SelectCredentials(cmd))
-		return checkBeforeWaiting(t.Context(), cmd, &f)
-	}
-
-	assert.ErrorContains(t, check("mistyped"), "mistyped is not a run directory, and no coordinator answers")
-	for _, args := range []string{"", "--coord 127.0.0.1:1 job", "--wait-timeout 1h job", "--out . job"} {
-		assert.NoError(t, check(args), args)
-	}
+func TestMistypedDirectoryIsNotAwaited(t *testing.T) {
+	code, _, log := cmdtest.Run(t, nil, "wait", "mistyped")
+	assert.Equal(t, cli.ExitUsage, code)
+	assert.Contains(t, log, "mistyped: does not exist")
 }

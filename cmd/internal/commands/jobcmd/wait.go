@@ -11,7 +11,6 @@ import (
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/status/jobview"
 	"github.com/dptune/dpt/cmd/internal/status/progress"
-	"github.com/dptune/dpt/cmd/internal/status/rundir"
 	"github.com/dptune/dpt/cmd/internal/status/summary"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
@@ -26,55 +25,42 @@ func Wait() *cli.Command {
 	var f flags.Coordinator
 	var fetch string
 	log := cli.DefaultLog()
-	cmd := cli.NewCommand("dpt wait", "[RUN_DIR | --coord ADDRESS] [JOB]",
+	cmd := cli.NewCommand("dpt wait", runUsage,
 		"Wait for a job to end and show its progress on standard error. The command survives leader changes and "+
-			"coordinator outages. Interrupting it does not cancel the job.")
+			"coordinator outages. Interrupting it does not affect the job.")
 	cmd.Short = "Wait for a job to finish"
-	cmd.AcceptRunDir(holdsRuns)
 	cmd.Common = []string{"coord", "out", "fetch", "token", "secret-file"}
-	cmd.MaxArgs = 1
-	cmd.Notes = "The exit code is 0 if the job finished, 1 if the wait was interrupted, and 3 if the job failed, " +
-		"was canceled or does not exist."
-	cmd.Examples = []cli.Example{{Command: "dpt wait --coord trainer:7070 --token TOKEN --fetch out rte-1"}}
-	f.BindWithDir(cmd)
-	g := cmd.Group("Coordinator")
-	bindFetch(g, &fetch)
+	cmd.Notes = "The exit code is 0 if the job finished, 1 if the wait was interrupted, and 3 if the job failed."
+	cmd.Examples = []cli.Example{{Command: "dpt wait --coord trainer:7070 --token TOKEN --fetch result"}}
+	g := bindRun(cmd, &f)
+	g.String(&fetch, "fetch", "download the finished job's files to `DIR`").DefaultText("none")
 	g.Duration(&f.WaitTimeout, "wait-timeout", "give up after this long without a coordinator",
 		cli.AtLeast(time.Duration(0))).DefaultText("no limit")
 	log.Bind(cmd.Group("Logging"))
 
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
+		if err := selectRun(ctx, cmd, &f); err != nil {
+			return err
+		}
 		offline, err := isOffline(ctx, cmd, &f)
 		if err != nil {
 			return err
 		}
 		if offline && fetch == "" {
-			return waitForFiles(ctx, cmd, &f, log, std)
+			return waitForFiles(ctx, &f, log, std)
 		}
 
-		name, err := awaitJob(ctx, cmd, &f, f.Dir != "", log.Logger(std.Err))
-		if err != nil {
+		if err := f.Check(cmd); err != nil {
 			return err
 		}
-		if err := checkBeforeWaiting(ctx, cmd, &f); err != nil {
-			return err
-		}
-		return waitForJob(ctx, &f, name, checkLastRequest, fetch, log, std)
+		return waitForJob(ctx, &f, fetch, log, std)
 	}
 
 	return cmd
 }
 
-func bindFetch(g *cli.Group, dir *string) {
-	g.String(dir, "fetch", "download the finished job's files to `DIR`").DefaultText("none")
-}
-
-// waitForJob shows a job's progress until it ends, then downloads its files if fetch is set. check
-// decides whether the ended job counts as a success.
-func waitForJob(
-	ctx context.Context, f *flags.Coordinator, name string, check func(*coordpb.Job) error, fetch string,
-	log cli.Log, std cli.IO,
-) error {
+// waitForJob shows a job's progress until it ends, then downloads its files if fetch is set.
+func waitForJob(ctx context.Context, f *flags.Coordinator, fetch string, log cli.Log, std cli.IO) error {
 	display, _, logger := progress.NewDisplay(std.Err, log, true)
 	c, err := f.Client(retryOutages(f, logger))
 	if err != nil {
@@ -92,16 +78,16 @@ func waitForJob(
 		display.Show(u)
 	}
 
-	j, err := c.Watch(ctx, &coordpb.WatchJob{Job: name, WillFetch: fetch != ""}, show)
+	j, err := c.Watch(ctx, &coordpb.WatchJob{WillFetch: fetch != ""}, show)
 	display.Stop()
 	if err != nil {
 		return fmt.Errorf("%w; the job is not affected", err)
 	}
-	if err := check(j); err != nil {
+	if err := checkFinished(j); err != nil {
 		return err
 	}
 	if fetch != "" {
-		if err := fetchJob(ctx, f, j.Id, fetch, log, std); err != nil {
+		if err := fetchJob(ctx, f, fetch, log, std); err != nil {
 			return err
 		}
 	}
@@ -109,7 +95,7 @@ func waitForJob(
 	var outcome *outputs.Outcome
 	if len(j.Outcome) > 0 {
 		if err := json.Unmarshal(j.Outcome, &outcome); err != nil {
-			return fmt.Errorf("decode the outcome of job %s: %w", j.Name, err)
+			return fmt.Errorf("decode the job's outcome: %w", err)
 		}
 	}
 	return reportEnd(std.Out, j, outcome, fetch, log)
@@ -117,12 +103,12 @@ func waitForJob(
 
 // waitForFiles is like waitForJob, but reads the files in f.Dir. f.WaitTimeout limits the time
 // without a new step, which is the only sign of a coordinator.
-func waitForFiles(ctx context.Context, cmd *cli.Command, f *flags.Coordinator, log cli.Log, std cli.IO) error {
+func waitForFiles(ctx context.Context, f *flags.Coordinator, log cli.Log, std cli.IO) error {
 	var j *coordpb.Job
 	var stalled awake.Wait
 	defer stalled.End()
 	display, _, _ := progress.NewDisplay(std.Err, log, true)
-	err := followFiles(ctx, cmd, f.Dir, true, std.Err, func(latest *coordpb.Job) error {
+	err := followFiles(ctx, f.Dir, true, std.Err, func(latest *coordpb.Job) error {
 		if j == nil || latest.GetStep() != j.Step || latest.GetStatus() != j.Status {
 			stalled.End()
 		}
@@ -142,16 +128,15 @@ func waitForFiles(ctx context.Context, cmd *cli.Command, f *flags.Coordinator, l
 		return err
 	}
 
-	if j == nil || j.Status == outputs.Stopped || j.Status == coordpb.StatusQueued {
-		return fmt.Errorf("--out %s: no coordinator is running; rerun the training command to resume", f.Dir)
+	if j.Status == outputs.Stopped {
+		return fmt.Errorf("%s: no coordinator is running; rerun the training command to resume", f.Dir)
 	}
-	if err := checkLastRequest(j); err != nil {
+	if err := checkFinished(j); err != nil {
 		return err
 	}
 
-	dir := rundir.Reader{Dir: f.Dir}.JobDir(j.Name)
-	outcome, _ := outputs.ReadOutcome(dir) // Without it, only the status is printed.
-	return reportEnd(std.Out, j, outcome, dir, log)
+	outcome, _ := outputs.ReadOutcome(f.Dir) // Without it, only the status is printed.
+	return reportEnd(std.Out, j, outcome, f.Dir, log)
 }
 
 // reportEnd prints the status of a finished job, and its summary unless outcome is nil. dir holds
@@ -166,29 +151,17 @@ func reportEnd(w io.Writer, j *coordpb.Job, outcome *outputs.Outcome, dir string
 	return report.Write(w, log.JSON())
 }
 
-// checkLastRequest is like checkFinished, but also fails for a job that could not be extended. A
-// script would otherwise take the earlier result for the one that it asked for.
-func checkLastRequest(j *coordpb.Job) error {
-	if j.ExtensionRefused {
-		return fault.Permanent(fmt.Errorf("job %s is %s: %s", j.Name, j.Status, j.Reason))
-	}
-	return checkFinished(j)
-}
-
-// checkFinished returns a permanent error for a job that has failed or was canceled.
+// checkFinished returns a permanent error for a job that has failed.
 func checkFinished(j *coordpb.Job) error {
-	switch {
-	case j.Status == coordpb.StatusFinished:
+	if j.Status == coordpb.StatusFinished {
 		return nil
-	case j.Reason != "":
-		return fault.Permanent(fmt.Errorf("job %s is %s: %s", j.Name, j.Status, j.Reason))
 	}
-	return fault.Permanent(fmt.Errorf("job %s is %s", j.Name, j.Status))
+	return fault.Permanent(fmt.Errorf("the job has %s: %s", j.Status, j.Reason))
 }
 
 // describeEnd summarizes a job's outcome in one line.
 func describeEnd(j *coordpb.Job) string {
-	text := fmt.Sprintf("%s is %s: %s in %s", j.Name, j.Status, jobview.Position(j, j.Step), format.Duration(j.Seconds))
+	text := fmt.Sprintf("the job is %s: %s in %s", j.Status, jobview.Position(j, j.Step), format.Duration(j.Seconds))
 	if j.Best != nil {
 		text += "; best " + jobview.Best(j)
 		if baselines := jobview.Baselines(j); baselines != "" {

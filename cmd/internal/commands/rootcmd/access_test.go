@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -53,6 +54,18 @@ func startCoordinator(t *testing.T, out string, args ...string) *runningCoordina
 	return c
 }
 
+// startFinishedCoordinator returns a coordinator that stays after its job, whose files are written.
+func startFinishedCoordinator(t *testing.T, args ...string) *runningCoordinator {
+	c := startCoordinator(t, t.TempDir(), append(slices.Clone(args), "--stay")...)
+	worker := []string{"dpt-worker", "--coord", c.addr}
+	if slices.Contains(args, "--insecure") {
+		worker = append(worker, "--insecure")
+	}
+	mustFinish(t, worker)
+	c.await(`(Done: )`)
+	return c
+}
+
 // await returns the first group of a pattern once it occurs in the log.
 func (c *runningCoordinator) await(pattern string) string {
 	var match [][]byte
@@ -72,8 +85,8 @@ func (c *runningCoordinator) run(command string) string {
 func becomeAnotherUser(t *testing.T) { t.Setenv("DPT_TLS_DIR", t.TempDir()) }
 
 func TestAnotherUserIsRefused(t *testing.T) {
-	c := startCoordinator(t, t.TempDir(), "--queue", "--dashboard")
-	assert.Contains(t, c.run("status"), "no job yet")
+	c := startCoordinator(t, t.TempDir(), "--dashboard")
+	assert.Contains(t, c.run("status"), "Status")
 
 	page := c.await(`browser" address="(\S+)\?`) + "static/dashboard.css"
 	key := c.await(`(\?key=\w+)"`)
@@ -86,7 +99,7 @@ func TestAnotherUserIsRefused(t *testing.T) {
 
 	becomeAnotherUser(t)
 	assert.Contains(t, c.run("status"), "belongs to another user or machine; pass --token")
-	assert.NotContains(t, c.run("status --insecure"), "no job yet")
+	assert.NotContains(t, c.run("status --insecure"), "Status")
 
 	var errs strings.Builder
 	cli.Run(t.Context(), workercmd.New(), []string{"--coord", c.addr}, cli.IO{Out: io.Discard, Err: &errs})
@@ -94,22 +107,22 @@ func TestAnotherUserIsRefused(t *testing.T) {
 }
 
 func TestClientsNeverDowngrade(t *testing.T) {
-	c := startCoordinator(t, t.TempDir(), "--queue", "--insecure")
-	assert.Contains(t, c.run("status --insecure"), "no job yet")
+	c := startCoordinator(t, t.TempDir(), "--insecure")
+	assert.Contains(t, c.run("status --insecure"), "Status")
 	assert.Contains(t, c.run("status"), "does not speak TLS")
 }
 
 func TestRightsOfTokens(t *testing.T) {
-	c := startCoordinator(t, t.TempDir(), "--queue", "--secret", clusterSecret)
+	c := startCoordinator(t, t.TempDir(), "--secret", clusterSecret)
 	becomeAnotherUser(t)
 	asAdmin := " --secret " + clusterSecret
 	asWorker := " --token " + c.run("token create --token-only"+asAdmin)
 	userToken := c.run("token create --token-only --role user" + asAdmin)
 	asUser := " --token " + userToken
 
-	assert.Contains(t, c.run("status"+asUser), "no job yet")
-	assert.Contains(t, c.run("cancel x"+asUser), "no job has")
-	for _, command := range []string{"status", "cancel x", "token create", "coord remove --id a"} {
+	assert.Contains(t, c.run("status"+asUser), "Status")
+	assert.Contains(t, c.run("status"+asWorker), "Status")
+	for _, command := range []string{"token create", "coord remove --id a"} {
 		assert.Contains(t, c.run(command+asWorker), "has only the worker role", command)
 	}
 	for _, command := range []string{"token create", "token list", "coord remove --id a"} {
@@ -125,7 +138,7 @@ func TestReplacedTokensAreRevoked(t *testing.T) {
 	var list string
 	for i, secret := range []string{clusterSecret, clusterSecret, clusterSecret + "7"} {
 		token := cmdtest.MustRun(t, nil, "token", "generate", "--secret", secret)
-		c := startCoordinator(t, out, "--queue", "--secret", secret, "--token", token)
+		c := startCoordinator(t, out, "--secret", secret, "--token", token)
 		if i == 1 {
 			assert.Regexp(t, `^\w+\trevoked.*\n\w+\tvalid.*\n$`, c.run("token list"))
 			c.run("token create")
@@ -136,7 +149,7 @@ func TestReplacedTokensAreRevoked(t *testing.T) {
 	assert.Regexp(t, `^(\w+\trevoked.*\n){3}\w+\tvalid.*\n$`, list)
 }
 
-func TestWatchTheOnlyJob(t *testing.T) {
+func TestWorkerTokenMayWatch(t *testing.T) {
 	out := t.TempDir()
 	c := startCoordinator(t, out, "--task", "cb", "--steps", "77")
 	c.await(`(toy job)`)
@@ -144,11 +157,10 @@ func TestWatchTheOnlyJob(t *testing.T) {
 
 	becomeAnotherUser(t)
 	assert.Contains(t, c.run("logs"+asWorker), "step 0 of 77")
-	assert.Contains(t, c.run("describe"+asWorker), "toy job")
-	assert.Contains(t, c.run("cancel"+asWorker), "has only the worker role")
+	assert.Contains(t, c.run("status"+asWorker), "toy job")
 
-	fromFiles := cmdtest.Await(t, "0/77", "status", out)
-	assert.Regexp(t, `running +0/77`, fromFiles)
+	fromFiles := cmdtest.Await(t, "0 of 77", "status", out)
+	assert.Regexp(t, `Status +running`, fromFiles)
 	assert.Contains(t, fromFiles, "the files were last updated")
 
 	code, _, errs := cmdtest.RunExact(t, nil, "wait", out, "--wait-timeout", "1ms")

@@ -159,7 +159,7 @@ func expectTraining(t *testing.T, c *program, out string, mode security.Mode, wo
 
 	anonymous, err := client.New(client.Config{Addrs: addrs, Timeout: time.Hour, RetryTimeout: time.Nanosecond})
 	require.NoError(t, err)
-	_, err = anonymous.List(t.Context(), false)
+	_, err = anonymous.Status(t.Context())
 	assert.Equalf(t, mode == security.Insecure, err == nil, "a client without credentials: %v", err)
 	c.stop()
 }

@@ -22,7 +22,7 @@ import (
 )
 
 // situation is a command line to which TestEveryFlagHasAnEffect adds each flag in turn. A command
-// that takes different paths, as dpt resume does for a directory and for a queue, has one for each.
+// that takes different paths, as dpt status does for a directory and for a coordinator, has one for each.
 type situation struct {
 	args []string
 	// until matches the output after which the command is stopped, if it does not end by itself.
@@ -55,15 +55,13 @@ func situations(t *testing.T) []situation {
 	swept := t.TempDir()
 	mustFinish(t, sweep, []string{"--out", swept})
 
-	// The queue has no workers after its first job, so its second job stays as it is.
-	// It is insecure, because a client with credentials is then rejected at once, and the reverse
-	// retries.
-	queue := []string{"--insecure=true", "--coord", startCoordinator(t, t.TempDir(), "--queue", "--insecure").addr}
-	withCA := []string{"--coord", startCoordinator(t, t.TempDir(), "--queue").addr}
-	worker := startProgram(t, []string{"dpt-worker"}, queue)
-	mustFinish(t, []string{"dpt", "submit", "--name", "done", "--wait"}, queue, job, []string{"--steps", "5"})
-	worker.stop()
-	mustFinish(t, []string{"dpt", "submit", "--name", "job"}, queue, job)
+	// The coordinators are insecure, because a client with credentials is then rejected at once, and the
+	// reverse retries.
+	done := startFinishedCoordinator(t, append(slices.Clone(job), "--steps", "5", "--insecure")...)
+	finished := []string{"--insecure=true", "--coord", done.addr}
+	stuck := startCoordinator(t, t.TempDir(), append(slices.Clone(job), "--nodes", "9", "--insecure")...)
+	waiting := []string{"--insecure=true", "--coord", stuck.addr}
+	withCA := []string{"--coord", startCoordinator(t, t.TempDir()).addr}
 
 	line := func(words string, more ...[]string) []string {
 		return slices.Concat(strings.Fields(words), slices.Concat(more...))
@@ -82,40 +80,32 @@ func situations(t *testing.T) []situation {
 	return []situation{
 		{line("dpt train --out run", job), `msg=job `, flags{library: coordinator}},
 		{line("dpt-coord --listen 127.0.0.1:0 --out run", job), `add a worker.*\n|preset token`,
-			flags{library: coordinator + cluster}},
-		{line("dpt-coord --queue=true --listen 127.0.0.1:0"), `add a worker.*\n|preset token`,
-			flags{library: coordinator + cluster + "local data-root"}},
-		{line("dpt-worker", queue), `backbone loaded|incompatible|waiting for a job`,
-			flags{library: "wait-timeout id cache cache-size advertise"}},
+			flags{library: coordinator + cluster + "stay"}},
+		{line("dpt-worker", waiting), `backbone loaded|incompatible`,
+			flags{library: "wait-timeout id cache cache-size advertise stay"}},
 		{line("dpt resume --steps 1", []string{run}), `msg=`,
 			flags{library: coordinator, "TestResumeRunDirectory covers them": "steps epochs"}},
-		{line("dpt resume done", queue), "", flags{"they would change the queue": "steps epochs"}},
 		{line("", sweep, []string{"--out", "sweep"}), `msg=sweep.*\n`, flags{library: "nodes"}},
-		{line("", sweep, []string{"--out", "sweep"}, queue), `msg=sweep.*\n`,
-			flags{"it connects later, with the code of dpt submit": "coord insecure"}},
+		{line("", sweep, []string{"--out", "sweep", "--listen", testutil.FreeAddr(t)}), `dpt-worker --coord.*\n`,
+			flags{library: "nodes"}},
 		{line("dpt report", []string{swept}), "", nil},
 
-		{line("dpt submit --name job", queue, job), `msg=`, nil},
-		{line("dpt wait done", queue), "", flags{unfinished: "wait-timeout"}},
+		{line("dpt wait", finished), "", flags{unfinished: "wait-timeout"}},
 		{line("dpt wait", []string{run}), "", flags{unfinished: credentials + " wait-timeout"}},
-		{line("dpt fetch done", queue), "", nil},
-		{line("dpt next done", queue), "", nil},
-		{line("dpt cancel done", queue), "", nil},
-		{line("dpt doctor", queue), "", nil},
-		{line("dpt status done", queue), `finished`, flags{unfinished: "watch"}},
+		{line("dpt fetch", finished), "", nil},
+		{line("dpt doctor", finished), "", nil},
+		{line("dpt status", finished), `finished`, flags{unfinished: "watch"}},
 		{line("dpt status", []string{run}), `finished`, flags{unfinished: credentials + " watch"}},
-		{line("dpt describe done", queue), "", nil},
-		{line("dpt describe", []string{run}), "", flags{unfinished: credentials}},
-		{line("dpt logs done", queue), "", flags{unfinished: "follow"}},
+		{line("dpt logs", finished), "", flags{unfinished: "follow"}},
 		{line("dpt logs", []string{run}), "", flags{unfinished: credentials + " follow tail"}},
-		{line("dpt dashboard --listen 127.0.0.1:0", queue), `http://`, nil},
+		{line("dpt dashboard --listen 127.0.0.1:0", finished), `http://`, nil},
 		{line("dpt token list", withCA), "", nil},
 		{line("dpt token create", withCA), "", flags{"only dpt token list shows it": "ttl"}},
 		{line("dpt token revoke 00000000", withCA), "", nil},
 		{line("dpt token generate"), "", nil},
-		{line("dpt coord list", queue), "", nil},
-		{line("dpt coord add --id x --addr 127.0.0.1:2", queue), "", flags{refusedJob: "id addr"}},
-		{line("dpt coord remove --id x", queue), "", flags{refusedJob: "id"}},
+		{line("dpt coord list", finished), "", nil},
+		{line("dpt coord add --id x --addr 127.0.0.1:2", finished), "", flags{refusedJob: "id addr"}},
+		{line("dpt coord remove --id x", finished), "", flags{refusedJob: "id"}},
 		{line("dpt coord recover --state-dir ."), "", nil},
 		{line("dpt certs --out certs host"), "", flags{"it matters only for existing files": "force"}},
 
@@ -151,7 +141,7 @@ func TestEveryFlagHasAnEffect(t *testing.T) {
 	t.Setenv("HF_HUB_OFFLINE", "1")
 	file := cmdtest.WriteFile(t, t.TempDir(), "empty", "")
 	candidates := []string{
-		"3", "2", "0.37", "7s", startCoordinator(t, t.TempDir(), "--queue", "--insecure").addr, "127.0.0.1:1",
+		"3", "2", "0.37", "7s", startCoordinator(t, t.TempDir(), "--insecure").addr, "127.0.0.1:1",
 		"a=127.0.0.1:1", "admin", "1/2", "rte", "pt", file, t.TempDir(),
 	}
 

@@ -52,9 +52,7 @@ func TestNoCommandReplacesAUsersFile(t *testing.T) {
 	mustFinish(t, []string{"dpt", "train", "--out", run}, job)
 	rows := cmdtest.WriteFile(t, t.TempDir(), "rows.jsonl", `{"source":"a","target":"b"}`+"\n")
 
-	queue := startCoordinator(t, t.TempDir(), "--queue")
-	startProgram(t, []string{"dpt-worker", "--coord", queue.addr})
-	mustFinish(t, []string{"dpt", "submit", "--coord", queue.addr, "--name", "job", "--wait"}, job)
+	finished := startFinishedCoordinator(t, job...)
 
 	// The commands write to the working directory.
 	for name, command := range map[string][]string{
@@ -68,7 +66,7 @@ func TestNoCommandReplacesAUsersFile(t *testing.T) {
 			"dpt", "--seeds", "1", "--steps", "1", "--batch-size", "1", "--max-target-length", "2",
 		},
 		"export":     {"export", run, "--force", "--base-model", "owner/model", "--out", "."},
-		"fetch":      {"fetch", "--coord", queue.addr, "job", "--out", "."},
+		"fetch":      {"fetch", "--coord", finished.addr, "--out", "."},
 		"certs":      {"certs", "--force", "--secrets", "--out", ".", "host"},
 		"eval":       {"eval", run, "--data", rows, "--predictions", "predictions.jsonl"},
 		"submission": {"eval", "--model", cmdtest.ModelDir, "--task", "cb", "--submission", "."},

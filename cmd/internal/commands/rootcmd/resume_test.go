@@ -41,8 +41,8 @@ func TestResumeRunDirectory(t *testing.T) {
 	run(cli.ExitDone, "train --task pairs --data . --out run --state-dir log --steps 1 --batch-size 1 "+
 		"--prompt-length 2 --max-target-length 2 --eval-every 1")
 	require.NoError(t, os.CopyFS("other", os.DirFS("run")))
-	for _, command := range []string{"status", "describe", "logs", "wait"} {
-		run(cli.ExitDone, command+" run") // The directory's name is also a valid name of a job.
+	for _, command := range []string{"status", "logs", "wait"} {
+		run(cli.ExitDone, command+" run")
 		assert.Contains(t, run(cli.ExitUsage, command+" runs/mistyped"), "runs/mistyped: does not exist")
 		assert.Contains(t, run(cli.ExitUsage, command+" run other"), "pass one at a time")
 	}
@@ -63,49 +63,22 @@ func TestResumeRunDirectory(t *testing.T) {
 	run(cli.ExitPermanent, "resume --steps 1 .")
 }
 
-func TestQueuedJobSurvivesARefusedExtension(t *testing.T) {
+func TestRunSurvivesARefusedExtension(t *testing.T) {
 	out := t.TempDir()
-	queue := startCoordinator(t, out, "--queue")
-	startProgram(t, []string{"dpt-worker", "--coord", queue.addr})
-	onQueue := func(command string, more ...string) string {
-		return cmdtest.MustRun(t, nil, slices.Concat(strings.Fields(command), []string{"--coord", queue.addr}, more)...)
-	}
-
-	perLayer := append(tinyJob(t), "--prompt-layers", "all") // It has no adapter_config.json.
+	train := slices.Concat(strings.Fields("dpt train --steps 1 --prompt-layers all"), tinyJob(t))
 	first := t.TempDir()
-	mustFinish(t, []string{"dpt", "train", "--steps", "1", "--out", first}, perLayer)
+	mustFinish(t, train, []string{"--out", first})
 	initial := filepath.Join(first, "adapter.safetensors")
-	onQueue("submit --wait --name job --steps 1", append(perLayer, "--init", initial)...)
+	mustFinish(t, train, []string{"--init", initial, "--out", out})
 	testutil.RemoveFile(t, initial)
 
-	plantFile(t, out, "job/adapter/adapter_config.json")
-	onQueue("resume job --steps 2")
-	code, _, log := cmdtest.Run(t, nil, "wait", "--coord", queue.addr, "job")
-	assert.Equal(t, cli.ExitPermanent, code)
-	assert.Contains(t, log, "is finished: it could not be resumed")
-	fetched := t.TempDir()
-	onQueue("fetch job", "--out", fetched)
-	assert.FileExists(t, filepath.Join(fetched, "adapter.safetensors"))
+	plantFile(t, out, "adapter/adapter_config.json") // Per-layer prompts have no such file.
+	require.Equal(t, cli.ExitPermanent, startProgram(t, []string{"dpt", "resume", out, "--steps", "2"}).wait())
+	assert.Contains(t, cmdtest.MustRun(t, nil, "status", "--json", out), `"status":"finished"`)
 
-	testutil.RemoveFile(t, filepath.Join(out, "job/adapter/adapter_config.json"))
-	onQueue("resume job --steps 3")
-	onQueue("wait job")
-	cmdtest.Await(t, `"step":3`, "status", "--json", "--coord", queue.addr)
-}
-
-func TestSubmissionCanBeRepeatedAfterARefusedExtension(t *testing.T) {
-	out := t.TempDir()
-	queue := []string{"--coord", startCoordinator(t, out, "--queue").addr}
-	startProgram(t, []string{"dpt-worker"}, queue)
-	submit := slices.Concat(strings.Fields("dpt submit --wait --name job --steps 1"), tinyJob(t), queue)
-	submit = append(submit, "--prompt-layers", "all") // It has no adapter_config.json.
-	mustFinish(t, submit)
-
-	plantFile(t, out, "job/adapter/adapter_config.json")
-	mustFinish(t, strings.Fields("dpt resume job --steps 2"), queue)
-	require.Equal(t, cli.ExitPermanent, startProgram(t, strings.Fields("dpt wait job"), queue).wait())
-
-	mustFinish(t, submit)
+	testutil.RemoveFile(t, filepath.Join(out, "adapter/adapter_config.json"))
+	mustFinish(t, []string{"dpt", "resume", out, "--steps", "3"})
+	assert.Contains(t, cmdtest.MustRun(t, nil, "status", "--json", out), `"step":3`)
 }
 
 func TestRunningJobKeepsEditsAndFollowsEvaluations(t *testing.T) {

@@ -6,23 +6,22 @@ import (
 	"io"
 	"log/slog"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"text/tabwriter"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/commands/cmdtest"
 	"github.com/dptune/dpt/cmd/internal/dryrun"
 	"github.com/dptune/dpt/cmd/internal/flags/jobflags"
-	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/coordinator/resolver"
 	"github.com/dptune/dpt/internal/testutil"
 )
@@ -54,27 +53,23 @@ func TestGoldenSettings(t *testing.T) {
 	assert.Equal(t, string(testutil.ReadFile(t, path)), got.String())
 }
 
-// TestEntryPointsResolveAlike checks that dpt train, dpt submit and dpt sweep train the job that
+// TestEntryPointsResolveAlike checks that dpt train and dpt sweep train the job that
 // the Go API resolves, for every row of the golden table.
 func TestEntryPointsResolveAlike(t *testing.T) {
 	testutil.Extended(t)
-	queue := startRecordingQueue(t)
 	for _, c := range settingsCases(t) {
 		want, err := resolver.Loader{}.Load(t.Context(), c.request)
 		printed := dryRunSettings(t, c.flags(false))
-		submitted := queue.record(t, "submit", append(c.flags(false), "--name", "job"))
 		if err != nil {
 			assert.Empty(t, printed, "%s: dpt train accepts what the Go API rejects: %v", c.name, err)
-			assert.Nil(t, submitted, "%s: dpt submit accepts what the Go API rejects: %v", c.name, err)
 			continue
 		}
 
 		assert.Equal(t, dryrun.FormatSettings(want)+"\n", printed, "%s: dpt train", c.name)
-		assert.Equal(t, &want.Settings, submitted, "%s: dpt submit", c.name)
 
 		// A sweep scales down its runs on the embedded model, and never skips the holdout.
 		if c.request.Model != "" && !want.SkipsHoldout {
-			assert.Equal(t, &want.Settings, queue.sweep(t, c), "%s: dpt sweep", c.name)
+			assertSweepTrains(t, c, want.Settings)
 		}
 	}
 }
@@ -137,45 +132,33 @@ func (w *firstWrite) Write(p []byte) (int, error) {
 	return len(p), io.ErrClosedPipe
 }
 
-// recordingQueue is a coordinator that records and then rejects each submitted job.
-type recordingQueue struct {
-	coordpb.UnimplementedJobsServer
-	addr      string
-	submitted chan []byte
-}
-
-func startRecordingQueue(t *testing.T) *recordingQueue {
-	listener := testutil.Listen(t)
-	queue := &recordingQueue{addr: listener.Addr().String(), submitted: make(chan []byte, 1)}
-	server := grpc.NewServer()
-	coordpb.RegisterJobsServer(server, queue)
-	go func() { _ = server.Serve(listener) }()
-	t.Cleanup(server.Stop)
-	return queue
-}
-
-func (q *recordingQueue) List(context.Context, *coordpb.ListJobs) (*coordpb.JobList, error) {
-	return &coordpb.JobList{}, nil
-}
-
-func (q *recordingQueue) Submit(_ context.Context, m *coordpb.SubmitJob) (*coordpb.Job, error) {
-	q.submitted <- m.Settings
-	return nil, status.Error(codes.InvalidArgument, "recorded")
-}
-
-// record runs a command against the queue, and returns the settings that it submitted, or nil.
-func (q *recordingQueue) record(t *testing.T, command string, flags []string) *job.Settings {
-	cmdtest.RunExact(t, nil, append([]string{command, "--coord", q.addr, "--insecure"}, flags...)...)
-	select {
-	case request := <-q.submitted:
-		s, err := job.ParseRequest(request)
-		require.NoError(t, err)
-		return &s
-	default:
-		return nil
+// assertSweepTrains starts a sweep without workers, and compares the settings of its run with want.
+func assertSweepTrains(t *testing.T, c settingsCase, want job.Settings) {
+	if _, err := goldenRow(want); err != nil {
+		return // TestGoldenSettings pins the jobs that cannot be loaded.
 	}
-}
 
-func (q *recordingQueue) sweep(t *testing.T, c settingsCase) *job.Settings {
-	return q.record(t, "sweep", append(c.flags(true), "--preset", "custom", "--seeds", "42", "--out", t.TempDir()))
+	out := t.TempDir()
+	args := slices.Concat([]string{"sweep", "--seeds", "42", "--out", out}, c.flags(true),
+		[]string{"--insecure", "--listen", testutil.FreeAddr(t)})
+	var log testutil.Output
+	var running sync.WaitGroup
+	defer running.Wait()
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	running.Go(func() {
+		defer stop()
+		cli.Run(ctx, cmdtest.Root(), args, cli.IO{Out: &log, Err: &log})
+	})
+
+	var files []string
+	testutil.Eventually(t, "the run's job.json", func() bool {
+		files, _ = filepath.Glob(filepath.Join(out, "runs", "*", "job.json"))
+		return len(files) > 0 || ctx.Err() != nil
+	})
+	require.Len(t, files, 1, "%s: %s", c.name, &log)
+	got, err := outputs.ReadJobFile(filepath.Dir(files[0]))
+	require.NoError(t, err)
+	require.NoError(t, want.MakeAbsolute())
+	assert.Equal(t, &want, got.Request, "%s: dpt sweep", c.name)
 }

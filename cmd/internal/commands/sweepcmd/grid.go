@@ -89,11 +89,7 @@ func (f *sweeper) variedAxes() (axes []sweep.Axis, err error) {
 func (f *sweeper) newJobCommand() (*cli.Command, *jobflags.Flags) {
 	cmd := cli.NewCommand(f.cmd.Name, "", "")
 	cmd.CommandLineOnly = true // The sweep's own flags have read the environment.
-	jobFlags := jobflags.Bind(cmd)
-	if f.isRemote() {
-		jobFlags.InspectRemote = f.Inspect(f.cmd)
-	}
-	return cmd, jobFlags
+	return cmd, jobflags.Bind(cmd)
 }
 
 // resolveRuns returns the runs of the shard, and points f.out at its directory.

@@ -3,6 +3,7 @@ package sweepcmd
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"encoding/json"
 	"fmt"
 	"log/slog"
@@ -13,7 +14,6 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/internal/fault"
-	"github.com/dptune/dpt/model/hub"
 )
 
 // plan checks the runs against their files and directories, so that a mistake shows before any of
@@ -27,7 +27,9 @@ func (f *sweeper) plan(ctx context.Context, runs []*run) (_ []*coordpb.Job, err 
 	}
 	shareUntuned(runs)
 
-	var plan sweep.Plan
+	earlier, _ := sweep.ReadPlan(f.out) // Writing the plan reports a file that is not one.
+	f.id = cmp.Or(earlier.ID, rand.Text())
+	plan := sweep.Plan{ID: f.id}
 	specs := map[string]job.Spec{}
 	for _, r := range runs {
 		spec, loaded := specs[r.group()]
@@ -35,7 +37,7 @@ func (f *sweeper) plan(ctx context.Context, runs []*run) (_ []*coordpb.Job, err 
 		case r.file != nil && r.file.HasSteps(r.dir):
 			spec = r.file.Settings
 			err = f.checkReusable(ctx, r)
-		case !loaded && !f.isRemote():
+		case !loaded:
 			spec, err = f.loadSpec(ctx, r.settings, job.Load)
 		}
 		if err := cmp.Or(context.Cause(ctx), err); err != nil {
@@ -44,8 +46,7 @@ func (f *sweeper) plan(ctx context.Context, runs []*run) (_ []*coordpb.Job, err 
 
 		r.spec = spec
 		specs[r.group()] = spec
-		steps := cmp.Or(spec.Steps, r.settings.Steps)
-		plan.Runs = append(plan.Runs, sweep.PlannedRun{Name: r.name, Steps: steps, Flags: r.point.String()})
+		plan.Runs = append(plan.Runs, sweep.PlannedRun{Name: r.name, Steps: spec.Steps, Flags: r.point.String()})
 	}
 
 	if err := checkSameFiles(runs); err != nil {
@@ -54,7 +55,7 @@ func (f *sweeper) plan(ctx context.Context, runs []*run) (_ []*coordpb.Job, err 
 	if err := plan.Write(f.out); err != nil {
 		return nil, err
 	}
-	return plan.Jobs(f.out, nil)
+	return plan.Jobs(f.out)
 }
 
 // loadSpec downloads a job's files if necessary, and loads it.
@@ -75,46 +76,18 @@ func (f *sweeper) loadSpec(
 	return j.Spec, nil
 }
 
-// onlyClusterHasFiles reports whether loading a job here would fail or need a download.
-func (f *sweeper) onlyClusterHasFiles(s job.Settings) bool {
-	return f.isRemote() && (hub.IsName(s.Model) || hub.IsDataURL(s.Data) || s.CheckFiles(nil) != nil)
-}
-
-func (f *sweeper) warnOfUncheckedFiles() {
-	f.jobLogger.Warn("reusing existing jobs of the queue without checking their files; if the model or the "+
-		"data has changed since, use an --out with another base name", "prefix", sweep.JobPrefix(f.out))
-}
-
-// diffSpec describes how a stored spec differs from the job that s would train now, or returns "".
-func (f *sweeper) diffSpec(ctx context.Context, stored []byte, s job.Settings) (string, error) {
-	reload := func(s job.Settings, logger *slog.Logger) (*job.Job, error) { return job.Reload(s, nil, logger) }
-	spec, err := f.loadSpec(ctx, s, reload)
-	if err != nil {
-		return "", err
-	}
-	return job.DiffSpec(stored, spec)
-}
-
-const changedRemedy = "restore the files, or use another --out"
-
 // checkReusable returns an error unless a run's directory holds the job that would train now.
 func (f *sweeper) checkReusable(ctx context.Context, r *run) error {
-	s := r.settings
-	if f.onlyClusterHasFiles(s) {
-		// The name covers the other settings, and checkSameFiles compares the digests once a new run has
-		// finished.
-		had := r.file.Submitted
-		if had != nil && (had.Data != s.Data || had.ValData != s.ValData || had.Init != s.Init) {
-			return fault.Permanent(fmt.Errorf("%s was trained on other paths; %s", r.dir, changedRemedy))
-		}
-		f.warnOfUncheckedFiles()
-		return nil
+	reload := func(s job.Settings, logger *slog.Logger) (*job.Job, error) { return job.Reload(s, nil, logger) }
+	spec, err := f.loadSpec(ctx, r.settings, reload)
+	if err != nil {
+		return err
 	}
 
-	diff, err := f.diffSpec(ctx, r.file.Settings.Canonical(), s)
+	diff, err := job.DiffSpec(r.file.Settings.Canonical(), spec)
 	if diff != "" {
-		return fault.Permanent(fmt.Errorf("its directory holds another job: %s; move that out of %s, %s",
-			diff, f.out, changedRemedy))
+		return fault.Permanent(fmt.Errorf("its directory holds another job: %s; move that out of %s, restore the "+
+			"files, or use another --out", diff, f.out))
 	}
 	return err
 }

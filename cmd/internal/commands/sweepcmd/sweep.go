@@ -7,11 +7,11 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
-	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/flags/jobflags"
 	"github.com/dptune/dpt/cmd/internal/flags/security"
 	"github.com/dptune/dpt/cmd/internal/localworkers"
@@ -38,16 +38,20 @@ var shorthands = []struct{ name, flag, usage string }{
 
 // sweeper holds the flags and the state of dpt sweep.
 type sweeper struct {
-	flags.Coordinator
 	cmd                *cli.Command
 	jobFlags           []string // jobFlags names the flags that it shares with dpt train.
 	preset, out, shard string
 	vary               []string
 	lists              [][]string // lists is indexed like shorthands.
 	nodes              int
+	listen             string
+	security           security.Flags
 	dryRun             bool
 	devices            localworkers.Devices
 	log                cli.Log
+
+	credentials security.Credentials // credentials is set only with --listen.
+	id          string               // id is that of the plan.
 
 	stderr    io.Writer
 	logger    *slog.Logger
@@ -67,7 +71,7 @@ func newSweeper() *sweeper {
 	cmd.Short = "Run a hyperparameter sweep or one of the paper's experiments"
 	cmd.Common = []string{
 		"preset", "vary", "out", "models", "data", "tasks", "text-column", "label-column", "target-column",
-		"methods", "lrs", "seeds", "recipe", "steps", "nodes", "coord", "dry-run",
+		"methods", "lrs", "seeds", "recipe", "steps", "nodes", "listen", "dry-run",
 	}
 	cmd.Notes = "A preset is a set of values that flags override. The preset custom has only the seeds 1,2,3. The " +
 		"others also have the paper's methods, tasks and sizes: table1 (Tables 1, 3 and 4), fewshot (Figure 4), " +
@@ -77,8 +81,8 @@ func newSweeper() *sweeper {
 		{Text: "Compare two initializations of two methods on the embedded model and data:",
 			Command: "dpt sweep --methods dpt,pt --vary init-from=gaussian,vocabulary --out runs/init"},
 		{Text: "Vary the prompt length on a cluster:",
-			Command: "dpt sweep --preset length --models /models/t5-large --data /data/superglue " +
-				"--coord trainer:7070 --token TOKEN --out runs/length"},
+			Command: "dpt sweep --preset length --models google-t5/t5-large --data superglue " +
+				"--listen :7070 --nodes 4 --out runs/length"},
 	}
 
 	g := cmd.Group("Experiment")
@@ -93,34 +97,37 @@ func newSweeper() *sweeper {
 	g.Bool(&f.dryRun, "dry-run", "list the runs, time a few steps of each on this machine, and exit")
 
 	g = cmd.Group("Cluster")
-	f.BindAddrs(g).DefaultText("local workers")
-	f.Addrs = nil
-	g.Int(&f.nodes, "nodes", "start `N` local workers, unless --coord is set", cli.Between(1, 1<<8)).
-		DefaultText("as many as have work and fit in memory, up to half of the cores").Alias("workers")
+	g.String(&f.listen, "listen", "train on the workers that connect to `ADDRESS`, and print their command",
+		cli.HostPort).DefaultText("local workers")
+	g.Int(&f.nodes, "nodes", "start `N` local workers or, with --listen, wait for that many before the first run",
+		cli.Between(1, 1<<12)).
+		DefaultText("as many as have work and fit in memory, up to half of the cores; 1 with --listen").Alias("workers")
 	g.String(&f.shard, "shard", "run only shard `I/N` of the grid, counting from 0, in a subdirectory of --out; "+
 		"dpt report merges the shards", cli.NotEmpty).DefaultText("the whole grid")
 	f.devices.Bind(g)
-	f.BindCredentials(cmd)
+	f.security.BindCoordinator(cmd, cmd.Group("Security"))
 	f.jobFlags = jobflags.Bind(cmd).Names()
 	f.log.Bind(cmd.Group("Logging"))
 	return f
 }
 
-func (f *sweeper) isRemote() bool { return len(f.Addrs) > 0 }
-
-// checkCluster validates the flags that say where the runs train.
-func (f *sweeper) checkCluster() error {
-	if f.cmd.Changed("nodes") && f.isRemote() {
-		return f.cmd.Usagef("--nodes and --coord are mutually exclusive")
-	}
-	if err := f.devices.Check(f.cmd, &f.nodes, !f.isRemote()); err != nil {
+// checkCluster validates the flags that say where the runs train, and resolves a cluster's credentials.
+func (f *sweeper) checkCluster() (err error) {
+	local := f.listen == ""
+	if err := f.devices.Check(f.cmd, &f.nodes, local); err != nil {
 		return err
 	}
-	if f.isRemote() {
-		return f.Check(f.cmd)
+	if local {
+		return f.cmd.Refuse("on a local sweep, which has a secret of its own; pass --listen to run on a cluster",
+			security.Names...)
 	}
-	return f.cmd.Refuse("on a local sweep, which has a secret of its own; pass --coord to run on a cluster",
-		security.Names...)
+
+	if strings.HasSuffix(f.listen, ":0") {
+		return f.cmd.Usagef("--listen %s: want a fixed port, at which the workers find every run", f.listen)
+	}
+	const isLocalJob = false
+	f.credentials, err = f.security.ForCoordinator(f.cmd, isLocalJob)
+	return err
 }
 
 // logTo sets the destination of the sweep's messages. seen holds the warnings that were logged.
@@ -198,36 +205,32 @@ func (f *sweeper) claim() (release func(), err error) {
 		return nil, err
 	}
 
-	// A local sweep announces an empty list, because each of its runs has its own coordinator.
-	withdraw, err := endpoints.Announce(f.out, append([]string{}, f.Addrs...), f.Credentials.JobSecret())
+	// The list is empty, because each run has its own coordinator.
+	withdraw, err := endpoints.Announce(f.out, []string{}, "")
 	return func() {
 		withdraw()
 		unlock()
 	}, err
 }
 
-// trainFunc trains a run until it has ended, and returns its last status. A failed run is no error.
-type trainFunc func(ctx context.Context, r *run, onUpdate func(*coordpb.JobUpdate)) (*coordpb.Job, error)
-
 // trainAll trains the unfinished runs in order. It continues after one has failed, as a run with too
 // high a learning rate does.
 func (f *sweeper) trainAll(ctx context.Context, runs []*run, d *display) error {
-	f.logger.Info("sweep", "preset", f.preset, "runs", len(runs), "done", d.finished(), "recipe", recipesOf(runs),
-		"local", !f.isRemote())
+	f.logger.Info("sweep", "preset", f.preset, "runs", len(runs), "done", d.finished(), "recipe", recipesOf(runs))
 	train := trainFunc(f.trainLocally)
-	if f.isRemote() {
-		q, err := f.newQueue(runs)
+	if f.listen != "" && d.finished() < len(runs) {
+		c, err := f.openCluster(ctx, runs)
 		if err != nil {
 			return err
 		}
-		train = q.train
+		train = c.train
 	}
 
 	for i, r := range runs {
 		if r.isFinished() {
 			continue
 		}
-		last, err := train(ctx, r, func(u *coordpb.JobUpdate) { d.update(i, u, time.Now()) })
+		last, err := f.trainRun(ctx, r, train, func(u *coordpb.JobUpdate) { d.update(i, u, time.Now()) })
 		if err != nil {
 			return fmt.Errorf("run %s: %w", r.name, err)
 		}

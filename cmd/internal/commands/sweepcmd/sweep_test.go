@@ -18,7 +18,6 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/localworkers"
-	"github.com/dptune/dpt/cmd/internal/sweep"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
@@ -83,11 +82,16 @@ func TestAxesApplyToTheMethodsThatHaveThem(t *testing.T) {
 	} {
 		var got []string
 		for _, r := range mustResolve(t, args+" --seed 1") {
-			name, _ := sweep.ParseJobName(r.name)
-			got = append(got, name.Method)
+			got = append(got, methodOf(r))
 		}
 		assert.Equal(t, want, strings.Join(got, ", "), args)
 	}
+}
+
+// methodOf returns the part of a run's name between its task and its hash, as words.
+func methodOf(r *run) string {
+	parts := strings.Split(r.name, "-")
+	return strings.ReplaceAll(strings.Join(parts[2:len(parts)-2], " "), "per_layer_", "per-layer ")
 }
 
 func TestInvalidAxesAreRefused(t *testing.T) {
@@ -166,7 +170,7 @@ func TestRunIsReusedOnlyWithTheSameFiles(t *testing.T) {
 	assert.ErrorContains(t, err, "eval_digest is")
 }
 
-func TestQueuedJobIsReusedOnlyWithTheSameFiles(t *testing.T) {
+func TestPoolDigestFollowsTheFilesAndNotTheSeed(t *testing.T) {
 	enterProject(t)
 	f, runs, err := resolve(t, ownData+"--target-column label --steps 1 --shots 8 --seeds 1,2")
 	require.NoError(t, err)
@@ -178,37 +182,8 @@ func TestQueuedJobIsReusedOnlyWithTheSameFiles(t *testing.T) {
 	spec := load(runs[0])
 	assert.Equal(t, spec.PoolDigest, load(runs[1]).PoolDigest)
 
-	var log strings.Builder
-	f.logTo(io.Discard, slog.New(slog.NewTextHandler(&log, nil)), new(sync.Map))
-	f.Addrs = []string{"cluster:7070"}
-	canReuse := func() bool {
-		q := queue{sweeper: f}
-		ok, err := q.canReuse(t.Context(), &coordpb.Job{Spec: spec.Canonical()}, runs[0])
-		require.NoError(t, err)
-		return ok
-	}
-	assert.True(t, canReuse())
-
 	writeRows(t, "edited")
-	assert.False(t, canReuse())
 	assert.NotEqual(t, spec.PoolDigest, load(runs[0]).PoolDigest)
-	assert.NotContains(t, log.String(), "reusing")
-
-	require.NoError(t, os.RemoveAll("model"))
-	assert.True(t, canReuse())
-	assert.Contains(t, log.String(), "reusing existing jobs")
-}
-
-func TestDownloadedRunWithUncheckedFilesIsReusedWithAWarning(t *testing.T) {
-	var log strings.Builder
-	f := newSweeper()
-	f.logTo(io.Discard, slog.New(slog.NewTextHandler(&log, nil)), new(sync.Map))
-	f.Addrs = []string{"cluster:7070"}
-	settings := job.Settings{Model: "google-t5/t5-small"}
-	downloaded := &run{settings: settings, file: &outputs.JobFile{Submitted: &settings}}
-
-	require.NoError(t, f.checkReusable(t.Context(), downloaded))
-	assert.Contains(t, log.String(), "without checking their files")
 }
 
 func TestRunNameDoesNotDependOnOtherRuns(t *testing.T) {
@@ -220,16 +195,6 @@ func TestRunNameDoesNotDependOnOtherRuns(t *testing.T) {
 
 	enterProject(t) // The project has also moved.
 	assert.Equal(t, both[1].name, mustResolve(t, args+"./model")[0].name)
-}
-
-func TestJobPrefixIsValidForAnyDirectory(t *testing.T) {
-	dir := t.TempDir()
-	t.Chdir(dir)
-	for out, want := range map[string]string{
-		".": filepath.Base(dir), "shard-0-of-2": filepath.Base(dir), "my sweep": "my_sweep", "runs/.v1-a": "_v1-a",
-	} {
-		assert.Equal(t, want+".", sweep.JobPrefix(out), out)
-	}
 }
 
 func TestMissingSplitIsReportedBeforeTraining(t *testing.T) {
@@ -244,7 +209,7 @@ func TestMissingSplitIsReportedBeforeTraining(t *testing.T) {
 func TestProgressIsLoggedWithTheTimeOfTheRemainingSteps(t *testing.T) {
 	var text strings.Builder
 	d := display{
-		jobs:   []*coordpb.Job{{Name: "a"}, {Status: coordpb.StatusQueued, TotalSteps: 3600}},
+		jobs:   []*coordpb.Job{{Name: "a"}, {Status: coordpb.StatusPending, TotalSteps: 3600}},
 		logger: slog.New(slog.NewTextHandler(&text, nil)),
 	}
 	for step := range int64(4) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/localworkers"
+	"github.com/dptune/dpt/cmd/internal/status/progress"
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/job"
@@ -27,7 +28,7 @@ func build(bind binder) *cli.Command {
 	cmd, jobFlags := bind(&cfg, &o, &log)
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		log = log.For(std.Err)
-		if err := o.check(cmd, jobFlags, &cfg); err != nil {
+		if err := o.check(cmd, &cfg); err != nil {
 			return err
 		}
 
@@ -54,28 +55,43 @@ func trainedSettings(dir string) *job.Settings {
 	return run.Request
 }
 
-// run completes cfg, runs the coordinator, and prints the result of a standalone job.
+// run completes cfg, runs the coordinator, and prints the result of the job.
 func (o *options) run(
 	ctx context.Context, cmd *cli.Command, resolve resolveFunc, cfg *coordinator.Config, log cli.Log, std cli.IO,
 ) error {
 	start := time.Now()
 	terminal := std.Err
-	display := newDisplay(&std, log, cfg)
-	if err := o.configureJobs(ctx, cmd, resolve, cfg, terminal); err != nil {
+	var display progress.Display // With a bar, all other output appears above it.
+	display, std.Err, cfg.Logger = progress.NewDisplay(std.Err, log, false)
+	if err := o.configureJob(ctx, cmd, resolve, cfg, terminal); err != nil {
 		return err
 	}
 	secure, err := o.openCredentials(ctx, cfg)
 	if err != nil {
 		return err
 	}
-	stopMonitor, err := o.monitor(ctx, cfg, secure, display, log, std.Err)
+	awaitDisplay, stopMonitor, err := o.monitor(ctx, cfg, secure, display, log, std.Err)
 	if err != nil {
 		return err
 	}
 
+	// A coordinator that stays reports the outcome when the job ends, which may be days before it exits.
+	stayed := false
+	cfg.Observer.Staying = func(res *coordinator.Result, err error) {
+		stayed = true
+		awaitDisplay()
+		if err == nil {
+			err = o.summarize(std.Out, res, time.Since(start), log)
+		}
+		if err != nil {
+			cfg.Logger.Error("the job has no result", "reason", o.explain(cmd, err))
+		}
+		cfg.Logger.Info("the job has ended; serving its status and files until stopped")
+	}
+
 	res, err := o.serve(ctx, cmd, cfg, secure, log, std)
 	stopMonitor()
-	if err != nil || cfg.Queue { // A queue has no end, so a signal is the way to stop it.
+	if err != nil || stayed {
 		return o.explain(cmd, err)
 	}
 	return o.summarize(std.Out, res, time.Since(start), log)

@@ -20,29 +20,6 @@ import (
 	"github.com/dptune/dpt/internal/sleep"
 )
 
-// joinAddr returns the address at which workers should dial this replica.
-func (o *options) joinAddr(ctx context.Context, listening net.Addr) string {
-	host, port, _ := net.SplitHostPort(o.workerAddr(listening))
-	if net.ParseIP(host).IsUnspecified() {
-		host = ownIP(ctx)
-	}
-	return net.JoinHostPort(host, port)
-}
-
-// ownIP returns this machine's address on its default route or else on any network.
-func ownIP(ctx context.Context) string {
-	if ip, err := (dial.Dialer{}).LocalIP(ctx, "192.0.2.1:9"); err == nil { // No packet is sent.
-		return ip
-	}
-	addrs, _ := net.InterfaceAddrs()
-	for _, a := range addrs {
-		if network, ok := a.(*net.IPNet); ok && network.IP.IsGlobalUnicast() {
-			return network.IP.String()
-		}
-	}
-	return "127.0.0.1"
-}
-
 // secretRemedy tells how to give all replicas the same CA.
 const secretRemedy = "start every replica with the same --secret-file or DPT_SECRET, made with openssl rand -hex 32"
 
@@ -134,7 +111,7 @@ func announceToken(
 			logger.Info("to add a worker, run the command on any machine",
 				"command", flags.TokenCommand("dpt-worker", t))
 		case err == nil:
-			fmt.Fprint(w, cli.Fit(w, instructions(t, cfg)))
+			fmt.Fprint(w, cli.Fit(w, instructions(t)))
 		case ctx.Err() != nil:
 		case client.IsUnavailable(err):
 			if sleep.For(ctx, 100*time.Millisecond) == nil {
@@ -149,13 +126,9 @@ func announceToken(
 }
 
 // instructions returns the commands with which other machines join and watch the coordinator.
-func instructions(t *coordpb.CreatedToken, cfg *coordinator.Config) string {
+func instructions(t *coordpb.CreatedToken) string {
 	text := fmt.Sprintf("\nTo add a worker, run this on any machine within %.0f hours:\n\n    %s\n\n",
 		auth.DefaultTokenTTL.Hours(), flags.TokenCommand("dpt-worker", t))
-	if cfg.Queue {
-		return text + fmt.Sprintf("To submit and watch jobs from another machine, run this here:\n\n    %s\n\n",
-			cli.Invocation("dpt token create", "--role", "user", "--coord", cfg.JoinAddr))
-	}
 	return text + fmt.Sprintf("To watch the job and download its result (dpt status and dpt dashboard "+
 		"take the same token):\n\n    %s\n\n", flags.TokenCommand("dpt wait --fetch result", t))
 }

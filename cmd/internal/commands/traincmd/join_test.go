@@ -43,19 +43,20 @@ func TestSecretsAreNotRecorded(t *testing.T) {
 	token := newTestToken(t)
 	log := cli.DefaultLog()
 	cfg, o := defaults()
-	cmd, jobFlags := newCommand(&cfg, &o, &log)
+	cmd, _ := newCommand(&cfg, &o, &log)
 
-	cmd.Run = func(context.Context, cli.IO) error { return o.check(cmd, jobFlags, &cfg) }
-	args := []string{"--secret", testSecret, "--token=" + token, "--queue"}
+	cmd.Run = func(context.Context, cli.IO) error { return o.check(cmd, &cfg) }
+	args := []string{"--secret", testSecret, "--token=" + token, "--stay"}
 	require.Zero(t, cli.Run(t.Context(), cmd, args, cli.IO{Out: io.Discard, Err: io.Discard}))
 
-	assert.Equal(t, "dpt-coord --secret SECRET --token=TOKEN --queue", o.resumes)
+	assert.Equal(t, "dpt-coord --secret SECRET --token=TOKEN --stay", o.resumes)
 	assert.NotContains(t, fmt.Sprint(cfg.Flags), testSecret)
 	assert.NotContains(t, fmt.Sprint(cfg.Flags), token)
 }
 
 func TestSecretFlagErrors(t *testing.T) {
 	t.Setenv("DPT_TLS_DIR", t.TempDir())
+	t.Chdir(t.TempDir())
 	token := newTestToken(t)
 	for args, want := range map[string]string{
 		"--secret hunter2":                       "openssl rand -hex 32",
@@ -64,7 +65,7 @@ func TestSecretFlagErrors(t *testing.T) {
 		"--token " + token:                       "pins another CA; run dpt token generate",
 	} {
 		var stderr testutil.Output
-		assert.NotZero(t, runCoordinator(t.Context(), &stderr, strings.Fields("--queue "+args)...), args)
+		assert.NotZero(t, runCoordinator(t.Context(), &stderr, strings.Fields(args)...), args)
 		assert.Contains(t, stderr.String(), want, args)
 		assert.NotContains(t, stderr.String(), strings.Fields(args)[1], args)
 	}
@@ -85,26 +86,11 @@ func TestConfigErrorsQuoteNoSecret(t *testing.T) {
 	}
 }
 
-func TestSecretFileOutsideDataRoots(t *testing.T) {
-	t.Setenv("DPT_TLS_DIR", t.TempDir())
-	t.Chdir(t.TempDir())
-	require.NoError(t, os.WriteFile("secret", []byte(testSecret+"\n"), 0o600))
-	require.NoError(t, os.WriteFile("token", []byte(newTestToken(t)), 0o600))
-
-	for _, args := range []string{"--secret-file secret", "--token-file token --secret " + testSecret} {
-		var stderr testutil.Output
-		assert.Equal(t, 2, runCoordinator(t.Context(), &stderr, strings.Fields("--queue "+args)...), args)
-		assert.Contains(t, stderr.String(), "submitted jobs may read", args)
-	}
-}
-
 // freePeers returns a value of --peers for the replicas a, b and c.
 func freePeers(t *testing.T) string {
 	var peers []string
 	for _, id := range []string{"a", "b", "c"} {
-		l := testutil.Listen(t)
-		defer l.Close()
-		peers = append(peers, id+"="+l.Addr().String())
+		peers = append(peers, id+"="+testutil.FreeAddr(t))
 	}
 	return strings.Join(peers, ",")
 }
@@ -115,7 +101,7 @@ func TestReplicasWithOtherSecrets(t *testing.T) {
 	peers := freePeers(t)
 	dir := t.TempDir()
 	replica := func(ctx context.Context, id, secret string, stderr io.Writer) int {
-		return runCoordinator(ctx, stderr, "--queue", "--id", id, "--peers", peers,
+		return runCoordinator(ctx, stderr, "--id", id, "--peers", peers,
 			"--listen", "127.0.0.1:0", "--out", filepath.Join(dir, id), "--secret", secret)
 	}
 
@@ -142,11 +128,11 @@ func TestReplicasWithOtherSecrets(t *testing.T) {
 	assert.True(t, others.Await("To add a worker"), others.String())
 }
 
-// startQueue runs a queue without TLS until the test ends, and returns its port.
-func startQueue(t *testing.T, args ...string) (port string) {
+// startInsecure runs a coordinator without TLS until the test ends, and returns its port.
+func startInsecure(t *testing.T, args ...string) (port string) {
 	_, port, _ = net.SplitHostPort(testutil.FreeAddr(t))
 
-	args = append(args, "--queue", "--insecure", "--out", t.TempDir(), "--listen", "127.0.0.1:"+port,
+	args = append(args, "--insecure", "--out", t.TempDir(), "--listen", "127.0.0.1:"+port,
 		"--advertise", "localhost:"+port)
 	var running sync.WaitGroup
 	running.Go(func() { runCoordinator(t.Context(), io.Discard, args...) })
@@ -154,10 +140,10 @@ func startQueue(t *testing.T, args ...string) (port string) {
 	return port
 }
 
-func listJobs(t *testing.T, set *endpoints.Set, retry time.Duration) error {
+func askStatus(t *testing.T, set *endpoints.Set, retry time.Duration) error {
 	c, err := client.New(client.Config{Endpoints: set, RetryTimeout: retry})
 	require.NoError(t, err)
-	_, err = coordpb.NewJobsClient(c).List(t.Context(), &coordpb.ListJobs{})
+	_, err = c.Status(t.Context())
 	return err
 }
 
@@ -165,26 +151,26 @@ func TestClientLearnsAdvertisedAddresses(t *testing.T) {
 	var ports, want []string
 	peers := freePeers(t)
 	for _, id := range []string{"a", "b", "c"} {
-		port := startQueue(t, "--id", id, "--peers", peers)
+		port := startInsecure(t, "--id", id, "--peers", peers)
 		ports = append(ports, port)
 		want = append(want, "localhost:"+port)
 	}
 
 	set := endpoints.New([]string{"127.0.0.1:" + ports[0]}, "")
 	testutil.Eventually(t, "three learned addresses", func() bool {
-		return listJobs(t, set, testutil.HangLimit()) == nil && len(set.Addrs()) > 3
+		return askStatus(t, set, testutil.HangLimit()) == nil && len(set.Addrs()) > 3
 	})
 	assert.ElementsMatch(t, want, set.Addrs()[1:])
 }
 
 func TestCachedAddressOfAnotherCluster(t *testing.T) {
-	addr := "127.0.0.1:" + startQueue(t)
-	require.NoError(t, listJobs(t, endpoints.New([]string{addr}, ""), testutil.HangLimit()))
+	addr := "127.0.0.1:" + startInsecure(t)
+	require.NoError(t, askStatus(t, endpoints.New([]string{addr}, ""), testutil.HangLimit()))
 
 	cache := t.TempDir()
 	lost := []string{"127.0.0.1:1"}
 	endpoints.New(lost, cache).Learn(&coordpb.Endpoints{Cluster: "earlier", Addrs: []string{addr}})
-	err := listJobs(t, endpoints.New(lost, cache), time.Nanosecond)
+	err := askStatus(t, endpoints.New(lost, cache), time.Nanosecond)
 	assert.True(t, client.IsUnavailable(err), "got %v", err)
 	assert.ErrorContains(t, err, lost[0])
 }
@@ -199,12 +185,12 @@ func TestLocalClientStartsFirst(t *testing.T) {
 	c, err := f.Client(client.Config{RetryTimeout: testutil.HangLimit()})
 	require.NoError(t, err)
 
-	args := []string{"--queue", "--listen", addr, "--secret", testSecret, "--out", t.TempDir()}
+	args := []string{"--listen", addr, "--secret", testSecret, "--out", t.TempDir()}
 	var running sync.WaitGroup
 	running.Go(func() { runCoordinator(t.Context(), io.Discard, args...) })
 	t.Cleanup(running.Wait)
 
-	_, err = coordpb.NewJobsClient(c).List(t.Context(), &coordpb.ListJobs{})
+	_, err = c.Status(t.Context())
 	assert.NoError(t, err)
 }
 
@@ -220,7 +206,7 @@ func TestNewSecretInvalidatesTokens(t *testing.T) {
 		defer running.Wait()
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
-		args = append(args, "--queue", "--listen", addr, "--out", out)
+		args = append(args, "--listen", addr, "--out", out)
 		running.Go(func() { runCoordinator(ctx, io.Discard, args...) })
 
 		creds := credentials.NewTLS(&tls.Config{ServerName: "join.dpt.invalid", InsecureSkipVerify: true})

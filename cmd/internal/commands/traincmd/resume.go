@@ -12,6 +12,7 @@ import (
 	"slices"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/flags/security"
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/job"
@@ -21,8 +22,40 @@ import (
 	"github.com/dptune/dpt/model/hub"
 )
 
-// ResumeOptions configures [ResumeRun].
-type ResumeOptions struct {
+// Resume returns the "dpt resume" command.
+func Resume() *cli.Command {
+	cmd := cli.NewCommand("dpt resume", "RUN_DIR",
+		"Continue a stopped or failed job from its last committed step, or extend a job with its optimizer state "+
+			"and data order. RUN_DIR is the output directory of dpt train or dpt-coord, whose flags apply again. "+
+			"With replicas, resume each one.")
+	cmd.Notes = "Any credential flag replaces all of the run's own."
+	cmd.Common = []string{"steps", "epochs", "threads", "allow-mixed-numerics", "token", "secret-file"}
+	cmd.Short = "Continue or extend a job"
+	cmd.Examples = []cli.Example{{Command: "dpt resume --epochs 200 runs/cb"}}
+	cmd.MaxArgs = 1
+	cmd.Hint("out", "pass the run's directory as an argument")
+
+	var r resumeOptions
+	g := cmd.Group("Training")
+	g.Int64(&r.Steps, "steps", "extend the job to `N` steps in total", cli.AtLeast(int64(1))).DefaultText("unchanged")
+	g.Int(&r.Epochs, "epochs", "extend the job to `N` epochs in total", cli.Between(1, 1<<30)).DefaultText("unchanged")
+	g.Int(&r.Threads, "threads", "use `N` CPU threads per local worker; does not affect results", cli.AtLeast(0)).
+		DefaultText("unchanged")
+	flags.BindMixedNumerics(g, &r.AllowMixedNumerics)
+	new(security.Flags).BindCoordinator(cmd, cmd.Group("Security")) // GivenArgs passes them on.
+
+	cmd.Run = func(ctx context.Context, std cli.IO) error {
+		if cmd.Arg(0) == "" {
+			return cmd.Usagef("no run given; pass the output directory of dpt train or dpt-coord")
+		}
+		r.Credentials = cmd.GivenArgs(security.Names...)
+		return resumeRun(ctx, cmd.Arg(0), r, std)
+	}
+	return cmd
+}
+
+// resumeOptions holds the flags of dpt resume.
+type resumeOptions struct {
 	Steps              int64 // Steps or Epochs, if positive, is the new total.
 	Epochs             int
 	Threads            int // Threads, if positive, replaces the run's number.
@@ -39,9 +72,9 @@ const credentialsKey = "credentials"
 // transientFlags apply to one command rather than to its run.
 var transientFlags = []string{"out", "resume", "overwrite", "config", "log-format", "log-level", "quiet"}
 
-// ResumeRun continues or extends the standalone run in dir. It repeats the run's command with
+// resumeRun continues or extends the run in dir. It repeats the run's command with
 // --resume, and with the settings in job.json instead of the job's flags.
-func ResumeRun(ctx context.Context, dir string, r ResumeOptions, std cli.IO) error {
+func resumeRun(ctx context.Context, dir string, r resumeOptions, std cli.IO) error {
 	f, err := readResumable(dir, r)
 	if err != nil {
 		return fault.Permanent(fmt.Errorf("cannot resume %s: %w", dir, err))
@@ -78,7 +111,7 @@ func ResumeRun(ctx context.Context, dir string, r ResumeOptions, std cli.IO) err
 	if err := cmd.Parse(args); err != nil {
 		return err
 	}
-	if err := o.check(cmd, jobFlags, &cfg); err != nil {
+	if err := o.check(cmd, &cfg); err != nil {
 		return err
 	}
 	hadSecret := f.Flags[credentialsKey] == string(security.Secret)
@@ -97,17 +130,15 @@ func ResumeRun(ctx context.Context, dir string, r ResumeOptions, std cli.IO) err
 	return err
 }
 
-// readResumable reads the job.json of a standalone run that still has its state, and applies r to
+// readResumable reads the job.json of a run that still has its state, and applies r to
 // its request and flags.
-func readResumable(dir string, r ResumeOptions) (*outputs.JobFile, error) {
+func readResumable(dir string, r resumeOptions) (*outputs.JobFile, error) {
 	f, err := outputs.ReadJobFile(dir)
 	switch {
 	case err != nil:
 		return nil, err
 	case f == nil:
 		return nil, errors.New("it has no job.json; pass the output directory of dpt train or dpt-coord")
-	case f.Submitted != nil || f.Flags["queue"] == "true":
-		return nil, errors.New("it belongs to a queue; pass --coord and the job's name")
 	case f.Request == nil:
 		return nil, fmt.Errorf("its job.json has no settings: %w", job.ErrOtherFormat)
 	}

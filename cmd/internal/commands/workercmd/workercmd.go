@@ -53,6 +53,7 @@ type workerFlags struct {
 	listen, advertise string
 	id                string
 	model, cacheDir   string
+	stay              bool
 	waitTimeout       time.Duration
 	stopWaiting       func() bool // stopWaiting ends the limit on the waits before worker.Run.
 	joined            atomic.Bool // joined is set once a coordinator has admitted the worker.
@@ -71,7 +72,7 @@ func New() *cli.Command {
 			"coordinator prints. The backbone is downloaded from it and cached if necessary. Workers can be stopped "+
 			"and restarted at any time, and retry while the coordinator is unreachable.")
 	cmd.Short = "Run a training worker"
-	cmd.Common = []string{"coord", "token", "gpu", "cpu", "dtype", "threads", "listen", "advertise"}
+	cmd.Common = []string{"coord", "token", "gpu", "cpu", "dtype", "threads", "listen", "advertise", "stay"}
 	cmd.Engines = model.Engines()
 	g := cmd.Group("Cluster")
 	g.Strings(&f.coord, "coord", "connect to any of the coordinator replicas at `ADDRESS,...`; the worker learns the "+
@@ -83,7 +84,8 @@ func New() *cli.Command {
 		DefaultText("the listen address")
 	g.String(&f.id, "id", "identify this worker by the unique `NAME`", cli.NotEmpty).
 		DefaultText("host name, PID and a random suffix")
-	g.Duration(&f.waitTimeout, "wait-timeout", "give up after this long without a coordinator",
+	g.Bool(&f.stay, "stay", "wait for the next job at the same address when this one ends, instead of exiting")
+	g.Duration(&f.waitTimeout, "wait-timeout", "exit after this long without a coordinator or, with --stay, a job",
 		cli.AtLeast(time.Duration(0))).DefaultText("no limit")
 	f.security.BindTLS(cmd.Group("Security"))
 	f.security.BindRoleless(cmd.Group("Security"))
@@ -235,14 +237,15 @@ func (f *workerFlags) run(
 		return err
 	}
 
-	// A queue's worker may not load the model for hours. This is no error, because it may yet be mounted.
+	// The worker may wait hours for its job. This is no error, because it may yet be mounted.
 	if err := cli.ExistingDir(modelDir); modelDir != "" && err != nil {
-		logger.Warn("--model cannot be read; correct it before a job starts", "model", modelDir, "reason", err)
+		logger.Warn("--model cannot be read; correct it before the job starts", "model", modelDir, "reason", err)
 	}
 
 	return worker.Run(ctx, worker.Config{
 		Coordinators: f.coord, Endpoints: f.endpoints, ID: cmp.Or(f.id, newID()),
-		Listener: listener, Advertise: advertise, Readvertise: readvertise, Model: modelDir, WaitTimeout: f.waitTimeout,
+		Listener: listener, Advertise: advertise, Readvertise: readvertise, Model: modelDir,
+		Stay: f.stay, WaitTimeout: f.waitTimeout,
 		Cache: f.modelCache(logger), SlowDownload: func(path string) { logger.Warn(slowDownloadAdvice(path)) },
 		Options: options, Version: cli.Version(), Logger: logger, Observer: joinObserver{observer, &f.joined},
 		Credentials: worker.Credentials{

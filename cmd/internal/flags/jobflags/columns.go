@@ -102,25 +102,19 @@ func (f *Flags) checkColumns(data string, hasModel bool) (*resolver.Columns, err
 
 	answer := c.Label + c.Target
 	statErr := cli.ExistingFile(data)
-	onlyRemote := f.InspectRemote != nil && statErr != nil
 	switch {
 	case f.cmd.Changed("task"):
 		return nil, f.cmd.Usagef("--task cannot be combined with column flags; set the columns in the task config")
 	case data == "":
 		return nil, f.cmd.Usagef("--data is missing; pass the file that has these columns")
-	case fault.IsIO(statErr) && !onlyRemote:
+	case fault.IsIO(statErr):
 		return nil, f.cmd.Usagef("--data %s: %v", data, statErr)
-	case dataset.IsDataFile(data) && statErr != nil && !onlyRemote:
+	case dataset.IsDataFile(data) && statErr != nil:
 		return nil, f.cmd.Usagef("--data %s: no such file; pass the path of the training file", data)
 	case c.Messages != "" && (len(c.Text) > 0 || answer != ""):
 		return nil, f.cmd.Usagef("--messages-column holds both the input and the answer; omit the other column flags")
 	case c.Label != "" && c.Target != "":
 		return nil, f.cmd.Usagef("pass --label-column to classify or --target-column to generate text, but not both")
-	case c.Messages == "" && onlyRemote && dataset.IsDataFile(data):
-		// Without any column, the coordinator looks for conversations.
-		if (len(c.Text) == 0) != (answer == "") {
-			return nil, f.cmd.Usagef(columnsRemedy)
-		}
 	case c.Messages == "" && (len(c.Text) == 0 || answer == ""):
 		if err := f.selectMessagesColumn(data); err != nil {
 			return nil, err

@@ -24,9 +24,6 @@ type Flags struct {
 	// Continued is passed to [resolver.Loader].
 	Continued func(task string) *job.Settings
 
-	// InspectRemote, if set, describes the files that are unavailable on this machine.
-	InspectRemote func(context.Context, job.Files) (job.Description, error)
-
 	cmd     *cli.Command
 	request resolver.Request
 	groups  []*cli.Group
@@ -237,30 +234,10 @@ func FindFiles(ctx context.Context, s *job.Settings, log *slog.Logger, w io.Writ
 	return err
 }
 
-// FirstChanged returns the name of the first job flag that was set, or "".
-func (f *Flags) FirstChanged() string {
-	for _, name := range f.Names() {
-		if f.cmd.Changed(name) {
-			return name
-		}
-	}
-	return ""
-}
-
 // Names returns the names of all job flags.
 func (f *Flags) Names() (names []string) {
 	for _, g := range f.groups {
 		names = append(names, g.Names()...)
 	}
 	return names
-}
-
-// Absolute prepares settings for a remote coordinator: it makes paths absolute and pins the
-// revision of a Hub model.
-func Absolute(ctx context.Context, s *job.Settings, logger *slog.Logger) (err error) {
-	s.Model, err = models.Pin(ctx, s.Model, logger)
-	if err != nil {
-		return err
-	}
-	return s.MakeAbsolute()
 }

@@ -28,7 +28,7 @@ func TestDependentDefaults(t *testing.T) {
 		{"--method ft --batch-size 1", 1e-4, 1},
 		{"--micro-batch 8", 0.3, 8},
 	} {
-		cmd := cli.NewCommand("dpt submit", "", "")
+		cmd := cli.NewCommand("dpt train", "", "")
 		f := Bind(cmd)
 		require.NoError(t, cmd.Parse(strings.Fields(test.args)))
 
@@ -41,7 +41,7 @@ func TestDependentDefaults(t *testing.T) {
 
 func TestSecondAnswerColumnIsRejected(t *testing.T) {
 	for _, flag := range []string{"--label-column", "--target-column"} {
-		cmd := cli.NewCommand("dpt submit", "", "")
+		cmd := cli.NewCommand("dpt train", "", "")
 		Bind(cmd)
 		err := cmd.Parse([]string{flag, "a", flag, "b"})
 		assert.ErrorContains(t, err, "already", flag)
@@ -50,7 +50,7 @@ func TestSecondAnswerColumnIsRejected(t *testing.T) {
 
 // A flag whose setting Resolve does not assign would be ignored silently.
 func TestEveryFlagIsResolved(t *testing.T) {
-	cmd := cli.NewCommand("dpt submit", "", "")
+	cmd := cli.NewCommand("dpt train", "", "")
 	f := Bind(cmd)
 	require.NoError(t, cmd.Parse([]string{"--recipe=paper"})) // No rule replaces a flag in this recipe.
 	s, err := f.Resolve(t.Context(), nil, io.Discard)
@@ -78,7 +78,7 @@ func TestReadingFlagsAreNeverIgnored(t *testing.T) {
 		"--data a.jsonl --quote '":       "--quote has no effect on a .jsonl file",
 		"--data a.jsonl --columns t,l":   "--columns has no effect on JSON objects",
 	} {
-		cmd := cli.NewCommand("dpt submit", "", "")
+		cmd := cli.NewCommand("dpt train", "", "")
 		f := Bind(cmd)
 		require.NoError(t, cmd.Parse(strings.Fields(args+" --text-column t --label-column l")))
 

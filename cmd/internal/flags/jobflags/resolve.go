@@ -12,7 +12,6 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/flags/models"
-	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/resolver"
 	"github.com/dptune/dpt/dataset"
@@ -58,9 +57,6 @@ func (f *Flags) parsedRequest() (resolver.Request, error) {
 			"extension .csv, .tsv, .txt, .json, .jsonl or .parquet; %s", request.Data,
 			dataset.JoinAdvice("SOURCES", "TARGETS", "FILE.tsv"))
 	}
-	if f.InspectRemote != nil { // The coordinator checks its own paths.
-		return request, nil
-	}
 
 	_, dataErr := os.Stat(request.Data)
 	_, valErr := os.Stat(request.ValData)
@@ -76,9 +72,8 @@ func (f *Flags) parsedRequest() (resolver.Request, error) {
 
 func (f *Flags) loader(log *slog.Logger, w io.Writer) resolver.Loader {
 	return resolver.Loader{
-		Continued:     f.Continued,
-		Logger:        log,
-		InspectRemote: f.InspectRemote,
+		Continued: f.Continued,
+		Logger:    log,
 		FindData: func(ctx context.Context, data string, tasks []string) (string, error) {
 			return models.FindData(ctx, data, tasks, log, w)
 		},
@@ -105,11 +100,9 @@ func (f *Flags) Explain(err error) error {
 	if isModelError {
 		err = models.Explain(unreadable.Model, err)
 	}
-	if isModelError || isAdapterError {
-		_, isRemote := errors.AsType[*client.Error](err) // Such an error knows whether it is permanent.
-		if !isRemote && !job.IsUnavailable(err) && !client.IsUnavailable(err) {
-			return fault.Permanent(err)
-		}
+	_, isHubError := errors.AsType[job.HubError](err) // Such an error knows whether it is permanent.
+	if isAdapterError || isModelError && !isHubError {
+		return fault.Permanent(err)
 	}
 
 	if errors.Is(err, fs.ErrNotExist) {

@@ -40,7 +40,7 @@ func Find(ctx context.Context, model string, logger *slog.Logger, w io.Writer) (
 		return "", nil
 	}
 	if !hub.IsName(model) {
-		return hub.InCache(nil, model)
+		return hub.InCache(model)
 	}
 	return Get(ctx, model, false, logger, w)
 }
@@ -95,39 +95,6 @@ func FindData(ctx context.Context, data string, tasks []string, logger *slog.Log
 		err = fault.Permanent(err)
 	}
 	return dir, err
-}
-
-// Pin converts a model reference to an absolute path or NAME@COMMIT, so that all replicas load the
-// same weights. An empty reference is returned unchanged.
-func Pin(ctx context.Context, model string, logger *slog.Logger) (string, error) {
-	if model == "" {
-		return "", nil
-	}
-	if !hub.IsName(model) {
-		return filepath.Abs(model)
-	}
-
-	client, r, err := hub.Open(hub.Models, model, logger, nil)
-	if err != nil {
-		return "", err
-	}
-
-	commit, err := client.Resolve(ctx, r)
-	if _, refused := errors.AsType[*hub.RefusedError](err); refused {
-		return "", fault.Permanent(fmt.Errorf("%w; %s", err, hub.RemoteDirectoryAdvice))
-	}
-	if ctx.Err() != nil {
-		return "", ctx.Err()
-	}
-
-	if err != nil {
-		logger.Warn("cannot resolve the model revision; leaving it to the coordinator",
-			"model", model, "reason", err)
-		return model, nil
-	}
-
-	r.Revision = commit
-	return r.String(), nil
 }
 
 // FindRun is like [hub.LocateAdapter], but reports download progress to w.

@@ -1,7 +1,6 @@
 package security
 
 import (
-	"cmp"
 	"fmt"
 	"strings"
 
@@ -41,24 +40,6 @@ func (f *confidential) read(cmd *cli.Command, parse func(text string) error) err
 		return cmd.Usagef("%s: %v", source, err)
 	}
 	return nil
-}
-
-// checkOutside rejects a file that is below a root.
-func (f *confidential) checkOutside(cmd *cli.Command, roots fsutil.Roots) error {
-	if f.file == "" {
-		return nil
-	}
-	if root, _, inside := roots.Locate(f.file); inside {
-		return cmd.Usagef("--%s-file %s: submitted jobs may read %s; move the file, or set --data-root",
-			f.name, f.file, root)
-	}
-	return nil
-}
-
-// CheckOutside rejects a file of credentials that submitted jobs could read as data, because it is
-// below one of the roots.
-func (f *Flags) CheckOutside(cmd *cli.Command, roots fsutil.Roots) error {
-	return cmp.Or(f.secret.checkOutside(cmd, roots), f.token.checkOutside(cmd, roots))
 }
 
 // readToken returns the join token, or nil if there is none.

@@ -165,3 +165,15 @@ func (c Credentials) OpenWhenValid(ctx context.Context, logger *slog.Logger) (*a
 		}
 	}
 }
+
+// OpenCoordinator is like OpenWhenValid, and also requires a certificate with the replica role.
+func (c Credentials) OpenCoordinator(ctx context.Context, logger *slog.Logger) (*auth.Transport, error) {
+	secure, err := c.OpenWhenValid(ctx, logger)
+	if err != nil {
+		return nil, err
+	}
+	if err := secure.ForPeer(auth.Replica).CheckRole(); err != nil {
+		return nil, fault.Permanent(fmt.Errorf("--tls-cert: %w", err))
+	}
+	return secure, nil
+}

@@ -28,6 +28,14 @@ var Names = []string{
 	"tls-roleless", "insecure",
 }
 
+// BindCoordinator adds all flags of a command that runs a coordinator.
+func (f *Flags) BindCoordinator(cmd *cli.Command, g *cli.Group) {
+	f.BindSecret(cmd, g)
+	f.BindToken(cmd, g, "admit workers with the `TOKEN` from dpt token generate instead of printing a new one")
+	f.BindTLS(g)
+	f.BindRoleless(g)
+}
+
 // BindToken adds --token, which usage describes, and --token-file.
 func (f *Flags) BindToken(cmd *cli.Command, g *cli.Group, usage string) {
 	f.token.bind(cmd, g, "token", "the token", usage)

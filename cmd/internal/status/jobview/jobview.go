@@ -176,17 +176,17 @@ func metricsText(data []byte) string {
 	return strings.Join(parts, ", ")
 }
 
-// InOrder splits jobs into pending ones in execution order and completed ones, newest first.
-func InOrder(jobs []*coordpb.Job) (queue, completed []*coordpb.Job) {
-	for _, j := range jobs {
-		if j.Status == coordpb.StatusRunning || j.Status == coordpb.StatusQueued {
-			queue = append(queue, j)
+// InOrder splits runs into those that have not ended, in their order, and the others, newest first.
+func InOrder(runs []*coordpb.Job) (unfinished, ended []*coordpb.Job) {
+	for _, j := range runs {
+		if j.Status == coordpb.StatusRunning || j.Status == coordpb.StatusPending {
+			unfinished = append(unfinished, j)
 		} else {
-			completed = append(completed, j)
+			ended = append(ended, j)
 		}
 	}
-	slices.Reverse(completed)
-	return queue, completed
+	slices.Reverse(ended)
+	return unfinished, ended
 }
 
 // Cluster summarizes the worker count and the current fit, evaluation or wait.

@@ -11,13 +11,13 @@ import (
 	"github.com/dptune/dpt/internal/format"
 )
 
-// hintDelay is how long a job must be blocked before the remedy is shown.
+// hintDelay is how long a job must wait before the remedy is shown.
 const hintDelay = 5 * time.Second
 
 // Bar shows a job's progress on one terminal line.
 type Bar struct {
 	*Line
-	// HideWaits omits why the job is blocked. A coordinator already logs this itself.
+	// HideWaits omits why the job is waiting. A coordinator already logs this itself.
 	HideWaits bool
 
 	state

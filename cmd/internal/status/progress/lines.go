@@ -3,7 +3,6 @@ package progress
 import (
 	"log/slog"
 	"math"
-	"slices"
 	"time"
 
 	"github.com/dptune/dpt/cmd/internal/status/jobview"
@@ -23,10 +22,10 @@ const (
 // Lines logs a job's start, its evaluations, a step every few seconds, and the final step.
 type Lines struct {
 	Logger *slog.Logger
-	// LogWaits also logs why the job is blocked. A coordinator already logs this itself.
+	// LogWaits also logs why the job is waiting. A coordinator already logs this itself.
 	LogWaits bool
-	// Previous holds jobs as an earlier process left them. Their evaluations are not logged again.
-	Previous []*coordpb.Job
+	// Previous is the job as an earlier process left it, or nil. Its evaluations are not logged again.
+	Previous *coordpb.Job
 
 	state
 	lastLogged time.Time
@@ -92,7 +91,7 @@ func (l *Lines) Show(u *coordpb.JobUpdate) {
 // logJob logs the job's resolved settings.
 func (l *Lines) logJob() {
 	args := []any{
-		"job", l.job.Name, dataset.TaskAttr(l.spec.Task), "model", tiny.NameOf(l.spec.Model),
+		dataset.TaskAttr(l.spec.Task), "model", tiny.NameOf(l.spec.Model),
 		"method", l.spec.MethodLabel(), "parameters", l.spec.Parameters, "examples", l.spec.TrainExamples,
 	}
 	if !l.job.OnlyFitsHead() {
@@ -129,12 +128,11 @@ func (l *Lines) stepAttr(step int64) slog.Attr {
 	return slog.Int64("step", step)
 }
 
-// loggedBefore reports whether an earlier process committed an evaluation of the current job.
+// loggedBefore reports whether an earlier process committed an evaluation of the job.
 func (l *Lines) loggedBefore(e *coordpb.JobEvaluation) bool {
-	return slices.ContainsFunc(l.Previous, func(j *coordpb.Job) bool {
-		n := len(j.Evaluations)
-		return n > 0 && e.Step <= j.Evaluations[n-1].Step && ids.OriginalID(j.Id) == ids.OriginalID(l.job.GetId())
-	})
+	logged := l.Previous.GetEvaluations()
+	sameJob := ids.OriginalID(l.Previous.GetId()) == ids.OriginalID(l.job.GetId())
+	return sameJob && len(logged) > 0 && e.Step <= logged[len(logged)-1].Step
 }
 
 // Stop implements Display.

@@ -29,7 +29,7 @@ func TestPreviousEvaluationsAreNotLogged(t *testing.T) {
 	for id, want := range map[string]int{"a": 1, "a.1": 1, "other": 2} {
 		var log strings.Builder
 		lines := &Lines{Logger: slog.New(slog.NewTextHandler(&log, nil))}
-		lines.Previous = []*coordpb.Job{{Id: "b"}, {Id: "a", Evaluations: old}}
+		lines.Previous = &coordpb.Job{Id: "a", Evaluations: old}
 		j := &coordpb.Job{Id: id, Status: "running", Step: 20, TotalSteps: 60, Spec: []byte(`{"steps":60}`)}
 		lines.Show(&coordpb.JobUpdate{Job: j, Evaluations: old})
 		lines.Show(&coordpb.JobUpdate{Evaluations: []*coordpb.JobEvaluation{{Step: 40}}})

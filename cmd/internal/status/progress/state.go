@@ -25,7 +25,7 @@ type Display interface {
 	Stop()
 }
 
-// state accumulates the updates of the current job.
+// state accumulates the updates of the job.
 type state struct {
 	job       *coordpb.Job
 	spec      job.Spec
@@ -33,7 +33,7 @@ type state struct {
 	eval      *coordpb.JobEvaluation
 	cluster   *coordpb.Cluster
 	estimated bool      // estimated is set once firstEstimate has returned true.
-	waiting   time.Time // waiting is when the job became blocked, or zero.
+	waiting   time.Time // waiting is when the job began to wait, or zero.
 }
 
 // apply merges an update and reports whether it is the first to include the job's spec.
@@ -102,7 +102,7 @@ func (s *state) left() string {
 }
 
 // NewDisplay returns a progress bar on a terminal and a logging display otherwise. All other output
-// must go to the returned writer or logger. showWaits also shows why the job is blocked.
+// must go to the returned writer or logger. showWaits also shows why the job is waiting.
 func NewDisplay(w io.Writer, log cli.Log, showWaits bool) (Display, io.Writer, *slog.Logger) {
 	line, above, logger := WithLogger(w, log)
 	if line == nil {

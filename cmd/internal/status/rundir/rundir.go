@@ -11,7 +11,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"time"
 
@@ -39,34 +38,34 @@ type Reader struct {
 type Status struct {
 	Jobs       []*coordpb.Job
 	RunNumbers []int            // RunNumbers holds each job's 1-based number in a sweep, or is nil.
+	Several    bool             // Several is set if the directory holds runs, instead of being one.
 	Cluster    *coordpb.Cluster // Cluster is nil unless a coordinator is running.
 	Summary    string           // Summary is an optional line of text about all the jobs.
 	// Stale is set if a coordinator is running but the jobs come from its files. It says how old
 	// they are.
 	Stale string
 
-	live bool // live is set if a coordinator has listed the jobs.
+	live bool // live is set if a coordinator has answered.
 }
 
-// FromList converts a coordinator's job list to a Status.
-func FromList(list *coordpb.JobList) *Status {
-	return &Status{Jobs: list.Jobs, Cluster: list.Cluster, Summary: jobview.Cluster(list.Cluster), live: true}
+// FromCoordinator converts a coordinator's answer to a Status.
+func FromCoordinator(s *coordpb.JobStatus) *Status {
+	return &Status{Jobs: []*coordpb.Job{s.Job}, Cluster: s.Cluster, live: true}
 }
 
-// Latest returns the last job that has started, or else the last queued job, or else nil.
+// Latest returns the last job that has started, or else the last pending job, or else nil.
 func (s *Status) Latest() *coordpb.Job {
 	var latest *coordpb.Job
 	for _, j := range s.Jobs {
-		if latest == nil || j.Status != coordpb.StatusQueued || latest.Status == coordpb.StatusQueued {
+		if latest == nil || j.Status != coordpb.StatusPending || latest.Status == coordpb.StatusPending {
 			latest = j
 		}
 	}
 	return latest
 }
 
-// Read returns the jobs with the given names, IDs or sweep run numbers, or all jobs if there are no
-// names. An unknown name is a *[client.NotFoundError].
-func (r Reader) Read(ctx context.Context, names ...string) (*Status, error) {
+// Read returns the status of the run in the directory, or of all runs below it.
+func (r Reader) Read(ctx context.Context) (*Status, error) {
 	s, err := r.readSweep(ctx)
 	if err == nil && s == nil {
 		s, err = r.readRuns(ctx, r.Dir, filepath.Clean(r.Dir))
@@ -75,7 +74,7 @@ func (r Reader) Read(ctx context.Context, names ...string) (*Status, error) {
 		return nil, err
 	}
 	if s == nil && isRunning(r.Dir) {
-		return nil, fmt.Errorf("%s: its coordinator has not started a job yet and does not answer; "+
+		return nil, fmt.Errorf("%s: its coordinator has not started its job yet and does not answer; "+
 			"pass the same security flags as to the coordinator, or try again", r.Dir)
 	}
 	if s == nil {
@@ -84,43 +83,21 @@ func (r Reader) Read(ctx context.Context, names ...string) (*Status, error) {
 	if !s.live && isRunning(r.Dir) {
 		s.Stale = "no connection to the coordinator; " + describeAge(r.Dir)
 	}
-	return s, s.filter(names)
+	return s, nil
 }
 
-// filter keeps only the named jobs, unless names is empty.
-func (s *Status) filter(names []string) error {
-	if len(names) == 0 {
-		return nil
-	}
-
-	var kept Status
-	for _, name := range names {
-		found := false
-		for i, j := range s.Jobs {
-			numbered := s.RunNumbers != nil && strconv.Itoa(s.RunNumbers[i]) == name
-			if j.Name != name && j.Id != name && !numbered {
-				continue
-			}
-			found = true
-			kept.Jobs = append(kept.Jobs, j)
-			if s.RunNumbers != nil {
-				kept.RunNumbers = append(kept.RunNumbers, s.RunNumbers[i])
-			}
-		}
-
-		if !found {
-			return &client.NotFoundError{Job: name}
+// Find returns the index in Jobs of the run with a name or, in a sweep, a number.
+func (s *Status) Find(name string) (index int, found bool) {
+	for i, j := range s.Jobs {
+		if j.Name == name || s.RunNumbers != nil && strconv.Itoa(s.RunNumbers[i]) == name {
+			return i, true
 		}
 	}
-
-	s.Jobs = kept.Jobs
-	s.RunNumbers = kept.RunNumbers
-	return nil
+	return 0, false
 }
 
-// QueryCoordinator lists the jobs of the coordinator that writes to dir. It returns nil if none
-// responds.
-func (r Reader) QueryCoordinator(ctx context.Context, dir string) (*coordpb.JobList, error) {
+// QueryCoordinator asks the coordinator that writes to dir. It returns nil if none responds.
+func (r Reader) QueryCoordinator(ctx context.Context, dir string) (*coordpb.JobStatus, error) {
 	coord, err := endpoints.Announced(dir)
 	if len(coord) == 0 || r.Connect == nil || err != nil {
 		return nil, err
@@ -130,8 +107,8 @@ func (r Reader) QueryCoordinator(ctx context.Context, dir string) (*coordpb.JobL
 	if err != nil {
 		return nil, err
 	}
-	list, _ := c.List(ctx, true) // The caller falls back to the files.
-	return list, context.Cause(ctx)
+	answer, _ := c.Status(ctx) // The caller falls back to the files.
+	return answer, context.Cause(ctx)
 }
 
 // isRunning reports whether a coordinator has announced itself in dir.
@@ -140,7 +117,7 @@ func isRunning(dir string) bool {
 	return coord != nil
 }
 
-// describeAge says when the files of a run, a queue or a sweep last changed.
+// describeAge says when the files of a run, several runs or a sweep last changed.
 func describeAge(dir string) string {
 	var newest time.Time
 	files := os.DirFS(dir)
@@ -156,20 +133,16 @@ func describeAge(dir string) string {
 }
 
 // readRuns returns the jobs in dir or else in its immediate subdirectories, or nil if there are
-// none. An unnamed job is given name.
+// none. The job in dir is given name.
 func (r Reader) readRuns(ctx context.Context, dir, name string) (*Status, error) {
-	list, err := r.QueryCoordinator(ctx, dir)
+	answer, err := r.QueryCoordinator(ctx, dir)
 	if err != nil {
 		return nil, err
 	}
 
-	if list != nil {
-		for _, j := range list.Jobs {
-			if j.Name == j.Id {
-				j.Name = name
-			}
-		}
-		return FromList(list), nil
+	if answer != nil {
+		answer.Job.Name = name
+		return FromCoordinator(answer), nil
 	}
 
 	j, err := ReadJob(dir, name)
@@ -192,7 +165,7 @@ func (r Reader) readRuns(ctx context.Context, dir, name string) (*Status, error)
 		return nil, nil
 	}
 
-	all := &Status{}
+	all := &Status{Several: true}
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return nil, err
@@ -226,9 +199,7 @@ func ReadJob(dir, name string) (*coordpb.Job, error) {
 	}
 	j.Name = name
 
-	// A job's directory is that of its coordinator, or one level below a queue's.
-	owners := []string{dir, filepath.Join(dir, "..")}
-	if j.Status == coordpb.StatusRunning && !slices.ContainsFunc(owners, isRunning) { // The coordinator was killed.
+	if j.Status == coordpb.StatusRunning && !isRunning(dir) { // The coordinator was killed.
 		j.Status = outputs.Stopped
 	}
 	return j, nil
@@ -240,28 +211,24 @@ func (r Reader) readSweep(ctx context.Context) (*Status, error) {
 	if err != nil || plan.Runs == nil {
 		return nil, err
 	}
-	queue, err := r.QueryCoordinator(ctx, r.Dir)
-	if err != nil {
-		return nil, err
-	}
-	jobs, err := plan.Jobs(r.Dir, queue.GetJobs())
+	jobs, err := plan.Jobs(r.Dir)
 	if err != nil {
 		return nil, err
 	}
 
-	s := &Status{Jobs: jobs, Cluster: queue.GetCluster(), live: queue != nil}
+	s := &Status{Jobs: jobs, Several: true}
 	for i, j := range jobs {
 		s.RunNumbers = append(s.RunNumbers, i+1)
-		if queue != nil || j.Status != coordpb.StatusRunning {
+		if j.Status != coordpb.StatusRunning {
 			continue
 		}
 
-		// A local run has its own coordinator.
+		// Each run has its own coordinator.
 		run, err := r.readRuns(ctx, filepath.Join(r.Dir, sweep.RunsDir, j.Name), j.Name)
 		if err != nil {
 			return nil, err
 		}
-		if run != nil && len(run.Jobs) > 0 {
+		if run != nil {
 			jobs[i] = run.Latest()
 			s.Cluster = cmp.Or(run.Cluster, s.Cluster)
 			s.live = s.live || run.live
@@ -270,7 +237,7 @@ func (r Reader) readSweep(ctx context.Context) (*Status, error) {
 
 	finished := sweep.Count(jobs, coordpb.StatusFinished)
 	s.Summary = fmt.Sprintf("%d of %s finished", finished, format.Count(len(jobs), "run"))
-	if n := sweep.Count(jobs, coordpb.StatusFailed, coordpb.StatusCancelled); n > 0 {
+	if n := sweep.Count(jobs, coordpb.StatusFailed); n > 0 {
 		s.Summary += fmt.Sprintf(", %d without a result", n)
 	}
 	if left := sweep.TimeLeft(jobs); left > 0 && s.live {

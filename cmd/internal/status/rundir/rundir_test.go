@@ -24,7 +24,7 @@ func TestReadWhileAnUnreachableCoordinatorLoads(t *testing.T) {
 	defer withdraw()
 
 	_, err = r.Read(t.Context())
-	assert.ErrorContains(t, err, "has not started a job yet")
+	assert.ErrorContains(t, err, "has not started its job yet")
 	assert.NotErrorIs(t, err, ErrNoRuns, "that error is permanent")
 }
 
@@ -38,18 +38,15 @@ func TestReadKilledRun(t *testing.T) {
 	testutil.WriteFile(t, filepath.Join(dir, "job.json"), []byte(`{"status":"running","step":1}`))
 	testutil.WriteFile(t, filepath.Join(dir, "metrics.jsonl"), []byte(`{"step":1,"loss":2}`+"\n"))
 
-	s, err := r.Read(t.Context(), "cb")
+	s, err := r.Read(t.Context())
 	require.NoError(t, err)
 	require.Equal(t, outputs.Stopped, s.Latest().GetStatus())
 
-	_, err = r.Read(t.Context(), "rte")
-	assert.ErrorAs(t, err, new(*client.NotFoundError), "unknown job")
+	_, err = client.CurrentState(t.Context(), r.Service("rte"), &coordpb.WatchJob{})
+	assert.Equal(t, codes.NotFound, status.Code(err), "unknown run")
 
-	u, err := client.CurrentState(t.Context(), r.JobsClient(), &coordpb.WatchJob{})
+	u, err := client.CurrentState(t.Context(), r.Service("cb"), &coordpb.WatchJob{})
 	require.NoError(t, err)
 	require.Len(t, u.Steps, 1)
 	assert.Equal(t, 2.0, u.Steps[0].Loss)
-
-	_, err = r.JobsClient().Cancel(t.Context(), &coordpb.CancelJob{})
-	assert.Equalf(t, codes.Unimplemented, status.Code(err), "Cancel: got %v", err)
 }

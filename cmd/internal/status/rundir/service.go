@@ -5,7 +5,6 @@ import (
 	"context"
 	"os"
 	"path/filepath"
-	"slices"
 	"time"
 
 	"google.golang.org/grpc"
@@ -19,15 +18,16 @@ import (
 	"github.com/dptune/dpt/internal/sleep"
 )
 
-// JobsClient returns a read-only jobs service backed by the directory. It supports List, Steps and
-// Watch; other RPCs fail with the code Unimplemented.
-func (r Reader) JobsClient() coordpb.JobsClient {
-	return &fileJobs{JobsClient: coordpb.NewJobsClient(unsupported{}), Reader: r}
+// Service returns a job service that reads the files of the named run or, if name is empty, of the
+// latest one. It supports Status, Steps and Watch; other RPCs fail with the code Unimplemented.
+func (r Reader) Service(name string) coordpb.JobServiceClient {
+	return &fileService{JobServiceClient: coordpb.NewJobServiceClient(unsupported{}), reader: r, name: name}
 }
 
-type fileJobs struct {
-	coordpb.JobsClient
-	Reader
+type fileService struct {
+	coordpb.JobServiceClient
+	reader Reader
+	name   string
 }
 
 // unsupported is a connection on which every RPC fails.
@@ -53,58 +53,43 @@ func (r Reader) JobDir(name string) string {
 	return ""
 }
 
-// List implements coordpb.JobsClient. It uses names as IDs, because runs with equal settings share
-// an ID.
-func (f *fileJobs) List(ctx context.Context, m *coordpb.ListJobs, _ ...grpc.CallOption) (*coordpb.JobList, error) {
-	s, err := f.Read(ctx)
+// Status implements coordpb.JobServiceClient.
+func (f *fileService) Status(
+	ctx context.Context, _ *coordpb.GetStatus, _ ...grpc.CallOption,
+) (*coordpb.JobStatus, error) {
+	j, err := f.find(ctx)
+	return &coordpb.JobStatus{Job: j, Time: time.Now().UnixNano()}, err
+}
+
+// find returns the run. Its name serves as its ID, because copies of a run share theirs.
+func (f *fileService) find(ctx context.Context) (*coordpb.Job, error) {
+	s, err := f.reader.Read(ctx)
 	if err != nil {
 		return nil, status.Error(codes.Unavailable, err.Error())
 	}
 
-	list := &coordpb.JobList{Time: time.Now().UnixNano()}
-	for _, j := range s.Jobs {
-		if len(m.Names) > 0 && !slices.Contains(m.Names, j.Name) && !slices.Contains(m.Names, j.Id) {
-			continue
+	j := s.Latest()
+	if f.name != "" {
+		i, found := s.Find(f.name)
+		if !found {
+			return nil, status.Errorf(codes.NotFound, "found no run %q in %s", f.name, f.reader.Dir)
 		}
-		j.Id = j.Name
-		if j.Status == coordpb.StatusRunning {
-			j.Reason = s.Stale
-		}
-		if !m.Evaluations {
-			j.Evaluations = nil
-			j.Spec = nil
-		}
-		list.Jobs = append(list.Jobs, j)
+		j = s.Jobs[i]
 	}
 
-	return list, nil
-}
-
-// find returns a job by name or ID, or the latest job if name is empty.
-func (f *fileJobs) find(ctx context.Context, name string) (*coordpb.Job, error) {
-	wanted := &coordpb.ListJobs{Evaluations: true}
-	if name != "" {
-		wanted.Names = []string{name}
+	j.Id = j.Name
+	if j.Status == coordpb.StatusRunning {
+		j.Reason = s.Stale
 	}
-
-	list, err := f.List(ctx, wanted)
-	if err != nil {
-		return nil, err
-	}
-	if len(list.Jobs) == 0 {
-		return nil, status.Errorf(codes.NotFound, "found no run %q in %s", name, f.Dir)
-	}
-
-	found := Status{Jobs: list.Jobs}
-	return found.Latest(), nil
+	return j, nil
 }
 
 // defaultPoints limits the number of steps in a response, unless the request has a limit.
 const defaultPoints = 1000
 
-// Steps implements coordpb.JobsClient.
-func (f *fileJobs) Steps(ctx context.Context, m *coordpb.ListSteps, _ ...grpc.CallOption) (*coordpb.StepList, error) {
-	j, err := f.find(ctx, m.Job)
+// Steps implements coordpb.JobServiceClient.
+func (f *fileService) Steps(ctx context.Context, m *coordpb.ListSteps, _ ...grpc.CallOption) (*coordpb.StepList, error) {
+	j, err := f.find(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -112,10 +97,10 @@ func (f *fileJobs) Steps(ctx context.Context, m *coordpb.ListSteps, _ ...grpc.Ca
 	return f.steps(j, m.After, cmp.Or(m.Through, j.Step), cmp.Or(int(m.Points), defaultPoints))
 }
 
-func (f *fileJobs) steps(j *coordpb.Job, after, through int64, points int) (*coordpb.StepList, error) {
-	dir := f.JobDir(j.Name)
+func (f *fileService) steps(j *coordpb.Job, after, through int64, points int) (*coordpb.StepList, error) {
+	dir := f.reader.JobDir(j.Name)
 	if dir == "" {
-		return new(coordpb.StepList), nil // The job ran on a remote coordinator.
+		return new(coordpb.StepList), nil // The run has not started.
 	}
 
 	lines, err := outputs.Steps(dir, after, through, points)
@@ -126,19 +111,18 @@ func (f *fileJobs) steps(j *coordpb.Job, after, through int64, points int) (*coo
 	return &coordpb.StepList{Steps: outputs.Protos(lines)}, nil
 }
 
-// Watch implements coordpb.JobsClient. The stream stays open because the run may be resumed.
-func (f *fileJobs) Watch(
+// Watch implements coordpb.JobServiceClient. The stream stays open because the run may be resumed.
+func (f *fileService) Watch(
 	ctx context.Context, m *coordpb.WatchJob, _ ...grpc.CallOption,
 ) (grpc.ServerStreamingClient[coordpb.JobUpdate], error) {
-	return &fileStream{ctx: ctx, files: f, wanted: m.Job, step: m.AfterStep}, nil
+	return &fileStream{ctx: ctx, files: f, step: m.AfterStep}, nil
 }
 
 // fileStream polls a run's files for updates.
 type fileStream struct {
 	grpc.ClientStream // Only Recv is supported.
 	ctx               context.Context
-	files             *fileJobs
-	wanted            string
+	files             *fileService
 
 	job         *coordpb.Job // These fields record what has been sent.
 	step        int64
@@ -161,12 +145,12 @@ func (s *fileStream) Recv() (*coordpb.JobUpdate, error) {
 }
 
 func (s *fileStream) next() (*coordpb.JobUpdate, error) {
-	j, err := s.files.find(s.ctx, s.wanted)
+	j, err := s.files.find(s.ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	if s.job != nil && j.Id != s.job.Id { // A newer job has started.
+	if s.job != nil && j.Id != s.job.Id { // A newer run has started.
 		s.job = nil
 		s.step = 0
 		s.evaluations = 0

@@ -191,8 +191,8 @@ func (r *Report) writeContinuation(w io.Writer) {
 
 	steps := fmt.Sprint(2 * r.Step)
 	fmt.Fprint(w, "The score was still rising. To train longer, ")
-	if r.Request == nil { // A queue or another machine has the job's state.
-		fmt.Fprintf(w, "pass the job to dpt resume with --steps %s.\n", steps)
+	if r.Request == nil { // Another machine has the job's state.
+		fmt.Fprintf(w, "run dpt resume with --steps %s on the coordinator's machine.\n", steps)
 		return
 	}
 	fmt.Fprintf(w, "run:\n  %s\n", cli.ShellJoin([]string{cli.Program("dpt"), "resume", r.Dir, "--steps", steps}))
@@ -301,7 +301,7 @@ func hasLabeledTest(s job.Settings) bool {
 	}
 
 	lacksTest := func(task dataset.Task) bool {
-		fsys, task, err := s.OpenSplit(nil, task, "test")
+		fsys, task, err := s.OpenSplit(task, "test")
 		if err != nil || task.Embedded() {
 			return true
 		}

@@ -173,7 +173,7 @@ func TestSummaryStatesWhatIsLeftToLearn(t *testing.T) {
 	assert.NotContains(t, summaryOf(60, 60), "still rising")
 	assert.NotContains(t, summaryOf(60, 100), "still rising")
 
-	request = nil // A queue records none.
+	request = nil // A downloaded run has none.
 	assert.Regexp(t, "still rising.* dpt resume with --steps 80", summaryOf(50, 60))
 }
 

@@ -32,7 +32,7 @@ type fileNames map[string]string
 // settingsOf returns the settings of a run, and adds the names of its inputs to names.
 func settingsOf(r *run, names fileNames) settings {
 	spec := r.Settings
-	chosen := *cmp.Or(r.Chosen(), &job.Settings{})
+	chosen := *cmp.Or(r.Request, &job.Settings{})
 	chosen.Optimizer = cmp.Or(chosen.Optimizer, optim.AdamW)
 	chosen.PromptLength = chosen.PromptVectors()
 

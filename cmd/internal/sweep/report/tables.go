@@ -44,7 +44,7 @@ func (g *grid) heading(col column) string {
 // sourceOf names the file of a column's rows if the user chose one, and otherwise their split.
 func (g *grid) sourceOf(col column) string {
 	r := g.cellsOf(col)[0].runs[0]
-	if chosen := r.Chosen(); chosen != nil && chosen.ValData != "" {
+	if chosen := r.Request; chosen != nil && chosen.ValData != "" {
 		return filepath.Base(chosen.ValData)
 	}
 	return r.Settings.EvalSplit

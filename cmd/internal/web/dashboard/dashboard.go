@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/dptune/dpt/cmd/internal/status/rundir"
 	"github.com/dptune/dpt/cmd/internal/web/theme"
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
@@ -32,7 +33,7 @@ var page = template.Must(template.New("page").Funcs(functions).Parse(pageText))
 // policy is the Content Security Policy. It allows only same-origin resources, forbids inline
 // scripts and styles, and restricts HTML parsing to the Trusted Types policy "parts".
 const policy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self'; " +
-	"form-action 'self'; base-uri 'none'; frame-ancestors 'none'; " +
+	"form-action 'none'; base-uri 'none'; frame-ancestors 'none'; " +
 	"require-trusted-types-for 'script'; trusted-types parts"
 
 // maxPoints limits a chart to about one step per pixel on a wide screen.
@@ -43,26 +44,34 @@ const requestTimeout = 10 * time.Second
 
 // Dashboard serves the web UI. It is safe for concurrent use.
 type Dashboard struct {
-	// Name is shown for a job outside a queue, which has only an ID. Set it before Register.
+	// Name is the title of a coordinator's job. Set it before Register.
 	Name string
 
-	jobs     atomic.Pointer[coordpb.JobsClient]
+	jobs     atomic.Pointer[coordpb.JobServiceClient]
 	replicas atomic.Pointer[coordpb.ReplicasClient]
 	final    atomic.Pointer[finalJob] // See Retain.
-	list     jobList
+	dir      *rundir.Reader           // See WatchDir.
+	list     runList
 	sweeps   sweeps
 }
 
-// Watch sets the jobs service. Until then, the page reports that the coordinator is starting.
-func (d *Dashboard) Watch(jobs coordpb.JobsClient) { d.jobs.Store(&jobs) }
+// Watch sets the job service. Until then, the page reports that the coordinator is starting.
+func (d *Dashboard) Watch(jobs coordpb.JobServiceClient) { d.jobs.Store(&jobs) }
+
+// WatchDir shows the runs in a directory instead of a coordinator's job. Call it before Register.
+func (d *Dashboard) WatchDir(dir rundir.Reader) { d.dir = &dir }
 
 // WatchReplicas sets the service that lists replicas.
 func (d *Dashboard) WatchReplicas(replicas coordpb.ReplicasClient) { d.replicas.Store(&replicas) }
 
-// WatchSweep adds the table and the figures of the sweep in dir, whose runs are the watched jobs.
+// WatchSweep adds the table and the figures of the sweep in dir. Call it before Register.
 func (d *Dashboard) WatchSweep(dir string) { d.sweeps.dir = dir }
 
-func (d *Dashboard) client() (coordpb.JobsClient, error) {
+// client returns the service of the coordinator or, in a directory, of the named run.
+func (d *Dashboard) client(run string) (coordpb.JobServiceClient, error) {
+	if d.dir != nil {
+		return d.dir.Service(run), nil
+	}
 	if final := d.final.Load(); final != nil {
 		return final, nil
 	}
@@ -91,15 +100,6 @@ func (d *Dashboard) Register(handle func(pattern string, h http.Handler)) {
 	handle("GET /events", http.HandlerFunc(d.serveEvents))
 	handle("GET /steps", http.HandlerFunc(d.serveSteps))
 	handle("GET /figures/{name}", http.HandlerFunc(d.sweeps.serveFigure))
-	handle("POST /jobs/cancel", d.change(func(ctx context.Context, jobs coordpb.JobsClient, job string) error {
-		_, err := jobs.Cancel(ctx, &coordpb.CancelJob{Job: job})
-		return err
-	}))
-
-	handle("POST /jobs/next", d.change(func(ctx context.Context, jobs coordpb.JobsClient, job string) error {
-		_, err := jobs.Prioritize(ctx, &coordpb.PrioritizeJob{Job: job})
-		return err
-	}))
 }
 
 // servePage renders the complete page.
@@ -128,29 +128,40 @@ func (d *Dashboard) servePage(w http.ResponseWriter, r *http.Request) {
 
 // load fills v with the current state.
 func (d *Dashboard) load(ctx context.Context, v *view) error {
-	jobs, err := d.client()
+	jobs, err := d.client(v.Selected)
 	if err != nil {
 		return err
 	}
 
-	v.list, err = d.list.get(ctx, jobs)
-	if err != nil {
+	if err := d.addRuns(ctx, v); err != nil {
 		return err
 	}
-
 	d.addReplicas(ctx, v)
-	if v.With != "" {
-		if err := v.addOther(ctx, jobs); err != nil {
-			return err
-		}
-	}
-	u, err := client.CurrentState(ctx, jobs, &coordpb.WatchJob{Job: v.Selected})
+	u, err := client.CurrentState(ctx, jobs, &coordpb.WatchJob{})
 	if err != nil {
 		return err
 	}
 
 	v.add(u)
 	return nil
+}
+
+// addRuns adds the directory's runs, and the one to compare with.
+func (d *Dashboard) addRuns(ctx context.Context, v *view) error {
+	if d.dir == nil {
+		return nil
+	}
+
+	list, err := d.list.get(ctx, d.dir)
+	if err != nil {
+		return err
+	}
+	v.list = list
+
+	if v.With == "" {
+		return nil
+	}
+	return v.addOther(ctx, d.dir.Service(v.With))
 }
 
 // addReplicas adds the raft membership, if the coordinator is replicated.
@@ -166,7 +177,7 @@ func (d *Dashboard) addReplicas(ctx context.Context, v *view) {
 
 // serveSteps returns a range of a job's steps. Its parameters match coordpb.ListSteps.
 func (d *Dashboard) serveSteps(w http.ResponseWriter, r *http.Request) {
-	m := &coordpb.ListSteps{Job: r.FormValue("job")}
+	m := new(coordpb.ListSteps)
 	var points int64
 	for name, dst := range map[string]*int64{"after": &m.After, "through": &m.Through, "points": &points} {
 		text := r.FormValue(name)
@@ -185,7 +196,7 @@ func (d *Dashboard) serveSteps(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
 	defer cancel()
 
-	jobs, err := d.client()
+	jobs, err := d.client(r.FormValue("job"))
 	if err != nil {
 		fail(w, err)
 		return
@@ -198,26 +209,6 @@ func (d *Dashboard) serveSteps(w http.ResponseWriter, r *http.Request) {
 
 	w.Header().Set("Content-Type", "application/json")
 	_, _ = w.Write(encode(columnsOf(list.Steps)))
-}
-
-// change returns a handler that modifies a job and redirects to the main page.
-func (d *Dashboard) change(do func(ctx context.Context, jobs coordpb.JobsClient, job string) error) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
-		defer cancel()
-
-		jobs, err := d.client()
-		if err == nil {
-			err = do(ctx, jobs, r.PostFormValue("job"))
-		}
-		if err != nil {
-			fail(w, err)
-			return
-		}
-
-		d.list.invalidate()
-		http.Redirect(w, r, "/", http.StatusSeeOther)
-	})
 }
 
 // explain describes a gRPC error to the user.
@@ -240,10 +231,6 @@ func httpStatus(err error) int {
 		return http.StatusNotFound
 	case codes.InvalidArgument:
 		return http.StatusBadRequest
-	case codes.AlreadyExists, codes.FailedPrecondition:
-		return http.StatusConflict
-	case codes.Unimplemented:
-		return http.StatusNotImplemented
 	case codes.PermissionDenied, codes.Unauthenticated:
 		return http.StatusForbidden
 	case codes.Unavailable, codes.DeadlineExceeded, codes.ResourceExhausted:

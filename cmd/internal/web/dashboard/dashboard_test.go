@@ -26,15 +26,12 @@ import (
 
 // service is a scripted jobs service. The browser tests cover the real one.
 type service struct {
-	coordpb.JobsClient
-	list    *coordpb.JobList
+	coordpb.JobServiceClient
 	streams []stream // Each Watch consumes one stream.
 
-	mu        sync.Mutex
-	watched   []*coordpb.WatchJob
-	steps     *coordpb.ListSteps
-	cancelled string
-	next      string
+	mu      sync.Mutex
+	watched []*coordpb.WatchJob
+	steps   *coordpb.ListSteps
 }
 
 // stream is a scripted update stream.
@@ -63,7 +60,7 @@ func (s *service) Watch(
 ) (grpc.ServerStreamingClient[coordpb.JobUpdate], error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.watched = append(s.watched, &coordpb.WatchJob{Job: m.Job, AfterStep: m.AfterStep, EventsAfter: m.EventsAfter})
+	s.watched = append(s.watched, &coordpb.WatchJob{AfterStep: m.AfterStep, EventsAfter: m.EventsAfter})
 	if len(s.streams) == 0 {
 		return nil, status.Error(codes.Unavailable, "no leader")
 	}
@@ -73,26 +70,9 @@ func (s *service) Watch(
 	return &next, nil
 }
 
-func (s *service) List(context.Context, *coordpb.ListJobs, ...grpc.CallOption) (*coordpb.JobList, error) {
-	return s.list, nil
-}
-
 func (s *service) Steps(_ context.Context, m *coordpb.ListSteps, _ ...grpc.CallOption) (*coordpb.StepList, error) {
 	s.steps = m
 	return &coordpb.StepList{Steps: stepsOf(3, 4)}, nil
-}
-
-func (s *service) Cancel(_ context.Context, m *coordpb.CancelJob, _ ...grpc.CallOption) (*coordpb.Job, error) {
-	if m.Job == "over" {
-		return nil, status.Error(codes.FailedPrecondition, "job over is finished, want one that waits or runs")
-	}
-	s.cancelled = m.Job
-	return &coordpb.Job{}, nil
-}
-
-func (s *service) Prioritize(_ context.Context, m *coordpb.PrioritizeJob, _ ...grpc.CallOption) (*coordpb.Job, error) {
-	s.next = m.Job
-	return &coordpb.Job{}, nil
 }
 
 func stepsOf(numbers ...int64) (list []*coordpb.JobStep) {
@@ -145,7 +125,6 @@ func TestUntrustedTextIsEscaped(t *testing.T) {
 		Id: hostile, Host: hostile, Engine: hostile, State: hostile, Reason: hostile, Version: hostile,
 	}
 	s := &service{
-		list: &coordpb.JobList{Jobs: []*coordpb.Job{job}, Leader: hostile},
 		streams: []stream{{updates: []*coordpb.JobUpdate{{
 			Job:     job,
 			Steps:   stepsOf(1),
@@ -188,7 +167,6 @@ func TestPageShowsBaselines(t *testing.T) {
 		Best: &coordpb.JobEvaluation{Step: 1, Score: 70, Metrics: []byte(`{"accuracy":70}`)},
 	}
 	_, page := get(t, serve(t, &service{
-		list:    &coordpb.JobList{Jobs: []*coordpb.Job{job}},
 		streams: []stream{{updates: []*coordpb.JobUpdate{{Job: job}}}},
 	}))
 	assert.Contains(t, page, "majority class: accuracy 50.0; untuned model: accuracy 75.0", "the page lacks")
@@ -264,7 +242,6 @@ func TestEventsFollowTheLeader(t *testing.T) {
 	lost := status.Error(codes.Unavailable, "replica a stops")
 	first := []*coordpb.JobEvaluation{{Step: 0, Split: "val"}}
 	s := &service{
-		list: &coordpb.JobList{},
 		streams: []stream{
 			{updates: []*coordpb.JobUpdate{
 				{Job: &coordpb.Job{Id: "1"}, Steps: stepsOf(1, 2), Evaluations: first},
@@ -316,14 +293,14 @@ func TestEventsFollowTheLeader(t *testing.T) {
 }
 
 func TestEndpoints(t *testing.T) {
-	s := &service{list: &coordpb.JobList{}}
+	s := new(service)
 	addr := serve(t, s)
 	for _, c := range []struct {
 		path string
 		code int
 		says string
 	}{
-		{"/steps?job=a&after=2&through=3000000000&points=9", 200, `{"step":[3,4],"loss":[0.3333333333333333,0.25]`},
+		{"/steps?after=2&through=3000000000&points=9", 200, `{"step":[3,4],"loss":[0.3333333333333333,0.25]`},
 		{"/steps?after=x", 400, `after is "x", want a number of steps`},
 		{"/", 503, "no leader"},
 		{"/static/dashboard.js", 200, "EventSource"},
@@ -337,7 +314,6 @@ func TestEndpoints(t *testing.T) {
 	}
 
 	m := s.steps
-	assert.Equal(t, "a", m.Job)
 	assert.Equal(t, int64(2), m.After)
 	assert.Equal(t, int64(3_000_000_000), m.Through)
 	assert.Equal(t, int32(9), m.Points)
@@ -347,51 +323,15 @@ func TestEndpoints(t *testing.T) {
 	assert.Contains(t, text, "is starting", "before the coordinator has started")
 }
 
-func TestForms(t *testing.T) {
-	s := &service{list: &coordpb.JobList{}}
-	addr := serve(t, s)
-	c := &http.Client{CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
-	for _, f := range []struct {
-		path string
-		form url.Values
-		code int
-		says string
-	}{
-		{"/jobs/cancel", url.Values{"job": {"7"}}, 303, ""},
-		{"/jobs/next", url.Values{"job": {"8"}}, 303, ""},
-		{"/jobs/cancel", url.Values{"job": {"over"}}, 409, "job over is finished"},
-	} {
-		r, err := c.PostForm(addr+f.path, f.form)
-		require.NoError(t, err)
-		text, err := io.ReadAll(r.Body)
-		r.Body.Close()
-		require.NoErrorf(t, err, "%s %v", f.path, f.form)
-		assert.Equalf(t, f.code, r.StatusCode, "%s %v: %s, %q", f.path, f.form, r.Status, f.says)
-		assert.Containsf(t, string(text), f.says, "%s %v", f.path, f.form)
-	}
-
-	assert.Equal(t, "7", s.cancelled)
-	assert.Equal(t, "8", s.next)
-
-	for _, path := range []string{"/jobs/cancel?job=8", "/jobs/next?job=9"} {
-		r, _ := get(t, addr+path)
-		assert.Equalf(t, 405, r.StatusCode, "a link to %s changes something: %s", path, r.Status)
-		assert.Equalf(t, "7", s.cancelled, "a link to %s changes something", path)
-		assert.Equalf(t, "8", s.next, "a link to %s changes something", path)
-	}
-}
-
-// No request causes an internal error or is reflected as markup, and only POST changes a job.
+// No request causes an internal error or is reflected as markup.
 func FuzzHandlers(f *testing.F) {
-	for _, path := range []string{
-		"/", "/events", "/steps", "/figures/a.svg", "/static/../x", "/jobs/cancel", "/jobs/next",
-	} {
+	for _, path := range []string{"/", "/events", "/steps", "/figures/a.svg", "/static/../x"} {
 		f.Add(path, "job=<fuzz>&after=-1&points=99999999999", false)
 		f.Add(path, "job=7&text=<fuzz>", true)
 	}
 	f.Fuzz(func(t *testing.T, path, form string, post bool) {
 		synctest.Test(t, func(t *testing.T) {
-			s := &service{list: &coordpb.JobList{}}
+			s := new(service)
 			mux := http.NewServeMux()
 			var d Dashboard
 			d.Watch(s)
@@ -414,11 +354,6 @@ func FuzzHandlers(f *testing.F) {
 
 			if html {
 				assert.NotContains(t, w.Body.String(), "<fuzz")
-			}
-
-			if !post {
-				assert.Empty(t, s.cancelled, "a GET request changed a job")
-				assert.Empty(t, s.next, "a GET request changed a job")
 			}
 		})
 	})

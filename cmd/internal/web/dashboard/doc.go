@@ -1,13 +1,11 @@
-// Package dashboard is the web UI for monitoring jobs. It depends only on the coordinator's gRPC
-// clients, so any replica or remote client can serve it.
+// Package dashboard is the web UI for monitoring a job, or a directory of runs. It reads a job
+// through the coordinator's gRPC clients, so any replica or remote client can serve it.
 //
-//	GET  /              the page; ?job=NAME selects a job and &with=NAME overlays another
+//	GET  /              the page; in a directory, ?job=NAME selects a run and &with=NAME overlays another
 //	GET  /events        updates as server-sent events
 //	GET  /steps         a range of steps, for zoomed charts
 //	GET  /figures/NAME  a figure from a sweep's report
 //	GET  /static/       styles and scripts
-//	POST /jobs/cancel   cancel a job
-//	POST /jobs/next     move a job to the front of the queue
 //
 // All HTML is rendered on the server from page.html. The script only swaps in changed fragments and
 // draws the charts, so tables work without JavaScript and untrusted text is escaped in one place.

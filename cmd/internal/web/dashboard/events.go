@@ -22,7 +22,7 @@ import (
 const (
 	// updateInterval is the minimum time between chart updates.
 	updateInterval = 500 * time.Millisecond
-	// refreshInterval is the refresh period of the job list and the worker timeline.
+	// refreshInterval is the refresh period of the list of runs and the worker timeline.
 	refreshInterval = 2 * time.Second
 	// retryInterval is the delay before reconnecting to the leader.
 	retryInterval = 250 * time.Millisecond
@@ -146,24 +146,14 @@ func (d *Dashboard) serveEvents(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// refresh reloads the job list, keeping the previous data on errors.
+// refresh reloads the lists of runs and replicas, keeping the previous data on errors.
 func (d *Dashboard) refresh(ctx context.Context, v *view) {
 	ctx, cancel := context.WithTimeout(ctx, refreshInterval)
 	defer cancel()
 
 	v.now = time.Now()
-	jobs, err := d.client()
-	if err != nil {
-		return
-	}
-	if list, err := d.list.get(ctx, jobs); err == nil {
-		v.list = list
-	}
-
+	_ = d.addRuns(ctx, v)
 	d.addReplicas(ctx, v)
-	if v.With != "" {
-		_ = v.addOther(ctx, jobs)
-	}
 }
 
 // update carries either a job update or the error that interrupted the stream.
@@ -172,7 +162,7 @@ type update struct {
 	err   error
 }
 
-// follow watches a job across leader changes until it ends or ctx is done.
+// follow watches a job across leader changes and restarts, until ctx is done.
 func (d *Dashboard) follow(ctx context.Context, wanted string, to chan<- update) {
 	send := func(u update) {
 		select {
@@ -182,7 +172,7 @@ func (d *Dashboard) follow(ctx context.Context, wanted string, to chan<- update)
 	}
 
 	w := client.Watcher{
-		Request: coordpb.WatchJob{Job: wanted, IntervalMs: int32(updateInterval.Milliseconds())},
+		Request: coordpb.WatchJob{IntervalMs: int32(updateInterval.Milliseconds())},
 		OnUpdate: func(u *coordpb.JobUpdate) {
 			if proto.Size(u) > 0 {
 				send(update{delta: u})
@@ -191,7 +181,7 @@ func (d *Dashboard) follow(ctx context.Context, wanted string, to chan<- update)
 	}
 
 	for ctx.Err() == nil {
-		jobs, err := d.client()
+		jobs, err := d.client(wanted)
 		if err == nil {
 			err = w.Watch(ctx, jobs)
 		}
@@ -199,8 +189,7 @@ func (d *Dashboard) follow(ctx context.Context, wanted string, to chan<- update)
 			send(update{err: err})
 		}
 
-		wantedJobEnded := err == nil && wanted != ""
-		if wantedJobEnded || status.Code(err) == codes.NotFound {
+		if status.Code(err) == codes.NotFound {
 			return
 		}
 

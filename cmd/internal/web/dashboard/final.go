@@ -12,13 +12,18 @@ import (
 	"github.com/dptune/dpt/internal/sleep"
 )
 
-// Retain follows the coordinator until ctx is done, and keeps the last state of a standalone job,
-// so that the page still loads after the coordinator has exited. Call it after Watch.
+// Retain follows the coordinator until ctx is done, and keeps the last state of its job,
+// so that the page still loads after the coordinator has exited. Call it after Watch or WatchDir.
 func (d *Dashboard) Retain(ctx context.Context) {
+	if d.dir != nil {
+		<-ctx.Done() // The files outlast the coordinator.
+		return
+	}
+
 	for ctx.Err() == nil {
 		history := new(coordpb.JobUpdate)
 		w := client.Watcher{OnUpdate: func(u *coordpb.JobUpdate) {
-			if u.Job != nil && !hasEnded(u.Job) {
+			if u.Job != nil && !u.Job.HasEnded() {
 				d.final.Store(nil)
 			}
 			accumulate(history, u)
@@ -26,15 +31,15 @@ func (d *Dashboard) Retain(ctx context.Context) {
 
 		jobs := *d.jobs.Load()
 		w.Follow(ctx, jobs)
-		if hasEnded(history.Job) {
-			d.final.Store(&finalJob{JobsClient: jobs, history: history})
+		if history.Job.HasEnded() {
+			d.final.Store(&finalJob{JobServiceClient: jobs, history: history})
 		}
 
 		_ = sleep.For(ctx, refreshInterval)
 	}
 }
 
-// accumulate merges an update into the bounded history of the current job.
+// accumulate merges an update into the bounded history of the job.
 func accumulate(history, u *coordpb.JobUpdate) {
 	markEnd(history.Job, u)
 	if u.Job != nil {
@@ -55,14 +60,10 @@ func accumulate(history, u *coordpb.JobUpdate) {
 	history.Events = append(history.Events[max(0, len(history.Events)-maxEvents):], u.Events...)
 }
 
-// finalJob is a jobs service that answers queries from the history of a job that has ended.
+// finalJob is a job service that answers queries from the history of a job that has ended.
 type finalJob struct {
-	coordpb.JobsClient
+	coordpb.JobServiceClient
 	history *coordpb.JobUpdate
-}
-
-func (f *finalJob) List(context.Context, *coordpb.ListJobs, ...grpc.CallOption) (*coordpb.JobList, error) {
-	return &coordpb.JobList{Jobs: []*coordpb.Job{f.history.Job}}, nil
 }
 
 func (f *finalJob) Steps(_ context.Context, m *coordpb.ListSteps, _ ...grpc.CallOption) (*coordpb.StepList, error) {

@@ -10,7 +10,6 @@ import (
 
 func pageOf(t *testing.T, u *coordpb.JobUpdate) string {
 	_, page := get(t, serve(t, &service{
-		list:    &coordpb.JobList{Jobs: []*coordpb.Job{u.Job}},
 		streams: []stream{{updates: []*coordpb.JobUpdate{u}}},
 	}))
 	return page
@@ -56,5 +55,5 @@ func TestHeadingNamesPerLayerPrompts(t *testing.T) {
 	spec := []byte(`{"task":"rte","method":"dpt","prompt_layers":"all","model":"/models/t5-base"}`)
 	page := pageOf(t, &coordpb.JobUpdate{Job: &coordpb.Job{Id: "1", Name: "a", Status: "running", Spec: spec}})
 
-	assert.Contains(t, page, "rte · per-layer dpt · t5-base")
+	assert.Contains(t, page, "per-layer dpt · t5-base")
 }

@@ -5,21 +5,24 @@ import (
 	"sync"
 	"time"
 
-	"github.com/dptune/dpt/coordinator/coordpb"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/dptune/dpt/cmd/internal/status/rundir"
 )
 
-// listCostFactor limits listing to 1/50 of the time, because there may be thousands of jobs.
+// listCostFactor limits listing to 1/50 of the time, because a sweep may have thousands of runs.
 const listCostFactor = 50
 
-// jobList caches the job list for all browsers.
-type jobList struct {
+// runList caches the runs of a directory for all browsers.
+type runList struct {
 	mu   sync.Mutex
-	last *coordpb.JobList
+	last *rundir.Status
 	next time.Time // next is when the cached list expires.
 }
 
 // get returns the cached list, refreshing it if it has expired.
-func (l *jobList) get(ctx context.Context, jobs coordpb.JobsClient) (*coordpb.JobList, error) {
+func (l *runList) get(ctx context.Context, dir *rundir.Reader) (*rundir.Status, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
@@ -28,18 +31,15 @@ func (l *jobList) get(ctx context.Context, jobs coordpb.JobsClient) (*coordpb.Jo
 		return l.last, nil
 	}
 
-	list, err := jobs.List(ctx, &coordpb.ListJobs{})
+	list, err := dir.Read(ctx)
 	if err != nil {
-		return nil, err
+		return nil, status.Error(codes.Unavailable, err.Error())
+	}
+	for _, j := range list.Jobs {
+		j.Id = j.Name // The service of a run identifies it in the same way.
 	}
 
 	l.last = list
 	l.next = began.Add(max(refreshInterval, listCostFactor*time.Since(began)))
 	return list, nil
-}
-
-func (l *jobList) invalidate() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.next = time.Time{}
 }

@@ -12,6 +12,7 @@ import (
 	"sync"
 
 	"github.com/dptune/dpt/cmd/internal/status/jobview"
+	"github.com/dptune/dpt/cmd/internal/status/rundir"
 	"github.com/dptune/dpt/cmd/internal/sweep/report"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/internal/fsutil"
@@ -33,7 +34,7 @@ type sweepView struct {
 	Runs               []sweepRun
 	Figures            []string
 
-	list *coordpb.JobList
+	list *rundir.Status
 }
 
 type sweepRun struct {
@@ -54,7 +55,7 @@ func (r sweepRun) Title() string {
 }
 
 // get returns the sweep whose runs are listed, or nil if the dashboard shows no sweep.
-func (s *sweeps) get(list *coordpb.JobList) *sweepView {
+func (s *sweeps) get(list *rundir.Status) *sweepView {
 	if s == nil || s.dir == "" || list == nil {
 		return nil
 	}

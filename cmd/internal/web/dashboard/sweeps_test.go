@@ -59,7 +59,7 @@ func serveSweep(t *testing.T) (addr string) {
 
 	var d Dashboard
 	d.WatchSweep(dir)
-	d.Watch(rundir.Reader{Dir: dir}.JobsClient())
+	d.WatchDir(rundir.Reader{Dir: dir})
 	return serveDashboard(t, &d)
 }
 

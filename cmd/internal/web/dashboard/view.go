@@ -10,9 +10,12 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dptune/dpt/cmd/internal/status/jobview"
+	"github.com/dptune/dpt/cmd/internal/status/rundir"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
@@ -29,8 +32,8 @@ const (
 
 // view is the template data for one browser. It is not safe for concurrent use.
 type view struct {
-	Selected string // Selected is the job in the URL, or "" for the running job.
-	With     string // With names the job to compare against.
+	Selected string // Selected is the run in the URL, or "" for the latest one.
+	With     string // With names the run to compare against.
 
 	Outage      string // Outage explains why updates have stopped.
 	Job         *coordpb.Job
@@ -42,10 +45,10 @@ type view struct {
 	Other       *coordpb.Job         // Other is the job that With names.
 	Replicas    *coordpb.ReplicaList // Replicas is nil without replication.
 
-	name       string    // See Dashboard.Name.
-	now        time.Time // now is the end of the timeline.
-	spec       job.Spec  // spec is the decoded Job.Spec.
-	list       *coordpb.JobList
+	name       string         // See Dashboard.Name.
+	now        time.Time      // now is the end of the timeline.
+	spec       job.Spec       // spec is the decoded Job.Spec.
+	list       *rundir.Status // list is nil unless the page shows a directory.
 	otherSteps []*coordpb.JobStep
 	otherSent  bool
 	sweeps     *sweeps
@@ -104,7 +107,7 @@ const jobEnd = "job end"
 
 // markEnd adds a jobEnd event to an update that ends a running job.
 func markEnd(before *coordpb.Job, u *coordpb.JobUpdate) {
-	if before.GetStatus() == "running" && hasEnded(u.Job) {
+	if before.GetStatus() == "running" && u.Job.HasEnded() {
 		u.Events = append(u.Events, &coordpb.ClusterEvent{Kind: jobEnd, Time: time.Now().UnixNano()})
 	}
 }
@@ -118,16 +121,12 @@ func (v *view) interrupt(err error) {
 	}
 }
 
-// Over reports whether a standalone job has ended, so that its coordinator is expected to exit.
-func (v *view) Over() bool { return hasEnded(v.Job) && v.Job.Name == v.Job.Id }
-
-func hasEnded(j *coordpb.Job) bool {
-	return slices.Contains([]string{"finished", "failed", "cancelled"}, j.GetStatus())
-}
+// Over reports whether the job has ended, so that its coordinator may exit.
+func (v *view) Over() bool { return v.Job.HasEnded() }
 
 // StatusOf returns the status of a job, unless that may have changed during an outage.
 func (v *view) StatusOf(j *coordpb.Job) string {
-	if v.Outage != "" && !hasEnded(j) {
+	if v.Outage != "" && !j.HasEnded() {
 		return "unknown"
 	}
 	return j.GetStatus()
@@ -137,7 +136,7 @@ func (v *view) StatusOf(j *coordpb.Job) string {
 func (v *view) marks() (list []chartMark) {
 	labels := map[string]string{"left": "worker lost", "evicted": "worker lost", "elected": "new leader"}
 	for _, e := range v.Events {
-		if label := labels[e.Kind]; label != "" && e.Job == v.Job.GetId() && e.Step < v.Job.GetTotalSteps() {
+		if label := labels[e.Kind]; label != "" && e.Step < v.Job.GetTotalSteps() {
 			list = append(list, chartMark{e.Step, label})
 		}
 	}
@@ -204,27 +203,25 @@ func (v *view) Unbeaten() *baseline {
 	return &baselines[0]
 }
 
-// addOther looks up the job to compare with.
-func (v *view) addOther(ctx context.Context, jobs coordpb.JobsClient) error {
-	list, err := jobs.List(ctx, &coordpb.ListJobs{Evaluations: true, Names: []string{v.With}})
-	if err != nil {
-		return err
-	}
-
-	if len(list.Jobs) == 0 {
+// addOther reads the run to compare with.
+func (v *view) addOther(ctx context.Context, jobs coordpb.JobServiceClient) error {
+	other, err := jobs.Status(ctx, &coordpb.GetStatus{})
+	if status.Code(err) == codes.NotFound {
 		v.Other = nil
 		v.otherSteps = nil
 		return nil
+	} else if err != nil {
+		return err
 	}
 
 	before := v.Other
-	v.Other = list.Jobs[len(list.Jobs)-1]
+	v.Other = other.Job
 	sameJob := before.GetId() == v.Other.Id
 	if sameJob && before.Step == v.Other.Step && len(before.Evaluations) == len(v.Other.Evaluations) {
 		return nil
 	}
 
-	steps, err := jobs.Steps(ctx, &coordpb.ListSteps{Job: v.Other.Id})
+	steps, err := jobs.Steps(ctx, &coordpb.ListSteps{})
 	if err != nil {
 		return err
 	}
@@ -292,24 +289,16 @@ func (v *view) Report() *dataset.Report {
 	return &r
 }
 
-// NameOf returns the display name of a job.
-func (v *view) NameOf(j *coordpb.Job) string {
-	if j.Name == j.Id && len(v.list.GetJobs()) <= 1 {
-		return cmp.Or(v.name, j.Name)
-	}
-	return j.Name
-}
-
 // Title returns the job's display name.
 func (v *view) Title() string {
-	switch {
-	case v.Job != nil && (v.NameOf(v.Job) != v.Job.Id || len(v.list.GetJobs()) > 1):
-		return v.NameOf(v.Job)
-	case v.spec.Task != "":
-		return v.spec.Task // A job outside a queue has no name.
+	if v.HasRuns() {
+		return cmp.Or(v.Job.GetName(), v.name)
 	}
-	return "Dashboard"
+	return cmp.Or(v.name, v.spec.Task, "Dashboard")
 }
+
+// HasRuns reports whether the page shows a directory of runs.
+func (v *view) HasRuns() bool { return v.list != nil && v.list.Several }
 
 // About summarizes the job's task, method and model.
 func (v *view) About() string {
@@ -338,7 +327,7 @@ func (v *view) Status() string {
 	case v.Outage != "":
 		return v.StatusOf(v.Job)
 	case v.Job == nil:
-		return "idle"
+		return coordpb.StatusPending
 	case v.Job.Status == "running" && v.Cluster.GetWaiting() != "":
 		return "waiting"
 	case v.Job.Status == "running" && v.Cluster.GetEvaluation() != nil:
@@ -352,41 +341,24 @@ func (v *view) Status() string {
 // Running reports whether the job is running.
 func (v *view) Running() bool { return v.StatusOf(v.Job) == "running" }
 
-// Queue reports whether the coordinator accepts submissions. Outside a queue, a job's name is its
-// ID.
-func (v *view) Queue() bool {
-	isStandalone := func(j *coordpb.Job) bool { return j.Name == j.Id }
-	return v.list != nil && !slices.ContainsFunc(v.list.Jobs, isStandalone)
-}
-
-// Jobs returns up to shownJobs jobs, including both pending and completed ones.
+// Jobs returns up to shownJobs runs of the directory, including both unfinished and ended ones.
 func (v *view) Jobs() []*coordpb.Job {
-	jobs := slices.Clone(v.list.GetJobs())
+	jobs := slices.Clone(v.list.Jobs)
 	for i, j := range jobs {
 		if j.Id == v.Job.GetId() {
 			jobs[i] = v.Job // The list is refreshed less often.
 		}
 	}
 
-	queue, completed := jobview.InOrder(jobs)
-	queueLimit := max(shownJobs/2, shownJobs-len(completed))
-	queue = queue[:min(len(queue), queueLimit)]
-	completed = completed[:min(len(completed), shownJobs-len(queue))]
-	return slices.Concat(queue, completed)
+	unfinished, ended := jobview.InOrder(jobs)
+	limit := max(shownJobs/2, shownJobs-len(ended))
+	unfinished = unfinished[:min(len(unfinished), limit)]
+	ended = ended[:min(len(ended), shownJobs-len(unfinished))]
+	return slices.Concat(unfinished, ended)
 }
 
-// Next returns the ID of the first queued job, or "".
-func (v *view) Next() string {
-	for _, j := range v.list.GetJobs() {
-		if j.Status == "queued" {
-			return j.Id
-		}
-	}
-	return ""
-}
-
-// MoreJobs returns the number of jobs that Jobs omits.
-func (v *view) MoreJobs() int { return max(0, len(v.list.GetJobs())-shownJobs) }
+// MoreJobs returns the number of runs that Jobs omits.
+func (v *view) MoreJobs() int { return max(0, len(v.list.Jobs)-shownJobs) }
 
 // Sweep returns the sweep that the job belongs to, or nil.
 func (v *view) Sweep() *sweepView { return v.sweeps.get(v.list) }
@@ -410,9 +382,6 @@ func (v *view) WithBaselines() *coordpb.Job {
 	j.Untuned = untuned.Metrics
 	return j
 }
-
-// Leader returns the leader's ID.
-func (v *view) Leader() string { return v.list.GetLeader() }
 
 // LastEvaluations returns recent evaluations, newest first.
 func (v *view) LastEvaluations() []*coordpb.JobEvaluation {

@@ -34,10 +34,7 @@ type Entry struct {
 	//	*Entry_JobFinished
 	//	*Entry_CoordinatorJoined
 	//	*Entry_JobFailed
-	//	*Entry_JobQueued
-	//	*Entry_JobCancelled
 	//	*Entry_StateOffered
-	//	*Entry_JobPrioritized
 	//	*Entry_JobResumed
 	//	*Entry_TokenCreated
 	//	*Entry_TokenRevoked
@@ -146,37 +143,10 @@ func (x *Entry) GetJobFailed() *JobFailed {
 	return nil
 }
 
-func (x *Entry) GetJobQueued() *JobQueued {
-	if x != nil {
-		if x, ok := x.Body.(*Entry_JobQueued); ok {
-			return x.JobQueued
-		}
-	}
-	return nil
-}
-
-func (x *Entry) GetJobCancelled() *JobCancelled {
-	if x != nil {
-		if x, ok := x.Body.(*Entry_JobCancelled); ok {
-			return x.JobCancelled
-		}
-	}
-	return nil
-}
-
 func (x *Entry) GetStateOffered() *StateOffered {
 	if x != nil {
 		if x, ok := x.Body.(*Entry_StateOffered); ok {
 			return x.StateOffered
-		}
-	}
-	return nil
-}
-
-func (x *Entry) GetJobPrioritized() *JobPrioritized {
-	if x != nil {
-		if x, ok := x.Body.(*Entry_JobPrioritized); ok {
-			return x.JobPrioritized
 		}
 	}
 	return nil
@@ -241,20 +211,8 @@ type Entry_JobFailed struct {
 	JobFailed *JobFailed `protobuf:"bytes,7,opt,name=job_failed,json=jobFailed,proto3,oneof"`
 }
 
-type Entry_JobQueued struct {
-	JobQueued *JobQueued `protobuf:"bytes,8,opt,name=job_queued,json=jobQueued,proto3,oneof"`
-}
-
-type Entry_JobCancelled struct {
-	JobCancelled *JobCancelled `protobuf:"bytes,9,opt,name=job_cancelled,json=jobCancelled,proto3,oneof"`
-}
-
 type Entry_StateOffered struct {
 	StateOffered *StateOffered `protobuf:"bytes,10,opt,name=state_offered,json=stateOffered,proto3,oneof"`
-}
-
-type Entry_JobPrioritized struct {
-	JobPrioritized *JobPrioritized `protobuf:"bytes,11,opt,name=job_prioritized,json=jobPrioritized,proto3,oneof"`
 }
 
 type Entry_JobResumed struct {
@@ -283,13 +241,7 @@ func (*Entry_CoordinatorJoined) isEntry_Body() {}
 
 func (*Entry_JobFailed) isEntry_Body() {}
 
-func (*Entry_JobQueued) isEntry_Body() {}
-
-func (*Entry_JobCancelled) isEntry_Body() {}
-
 func (*Entry_StateOffered) isEntry_Body() {}
-
-func (*Entry_JobPrioritized) isEntry_Body() {}
 
 func (*Entry_JobResumed) isEntry_Body() {}
 
@@ -297,7 +249,7 @@ func (*Entry_TokenCreated) isEntry_Body() {}
 
 func (*Entry_TokenRevoked) isEntry_Body() {}
 
-// JobStarted starts the first queued job that is not blocked, from its checkpoint if it has one.
+// JobStarted starts the job from its initial state.
 type JobStarted struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	JobId         string                 `protobuf:"bytes,1,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
@@ -308,7 +260,7 @@ type JobStarted struct {
 	StateDigest   []byte                 `protobuf:"bytes,6,opt,name=state_digest,json=stateDigest,proto3" json:"state_digest,omitempty"` // BLAKE3 of the initial trainer state
 	Patience      int64                  `protobuf:"varint,7,opt,name=patience,proto3" json:"patience,omitempty"`                         // Evaluations without improvement before stopping early; 0 disables it.
 	StateSize     int64                  `protobuf:"varint,8,opt,name=state_size,json=stateSize,proto3" json:"state_size,omitempty"`      // The size in bytes if the state is a blob, and otherwise 0.
-	Blocked       []string               `protobuf:"bytes,9,rep,name=blocked,proto3" json:"blocked,omitempty"`                            // The jobs that this one may overtake, including a running one.
+	Replaces      string                 `protobuf:"bytes,9,opt,name=replaces,proto3" json:"replaces,omitempty"`                          // The ID of the job that this one discards, if the log has one.
 	Majority      []byte                 `protobuf:"bytes,10,opt,name=majority,proto3" json:"majority,omitempty"`                         // The majority class's metrics as JSON; empty without classes.
 	// If positive, only evaluations from this step on stop the job, and only if the loss is stale too.
 	StopAfter     int64  `protobuf:"varint,11,opt,name=stop_after,json=stopAfter,proto3" json:"stop_after,omitempty"`
@@ -403,11 +355,11 @@ func (x *JobStarted) GetStateSize() int64 {
 	return 0
 }
 
-func (x *JobStarted) GetBlocked() []string {
+func (x *JobStarted) GetReplaces() string {
 	if x != nil {
-		return x.Blocked
+		return x.Replaces
 	}
-	return nil
+	return ""
 }
 
 func (x *JobStarted) GetMajority() []byte {
@@ -431,11 +383,10 @@ func (x *JobStarted) GetNotices() []byte {
 	return nil
 }
 
-// JobResumed moves an ended job to the end of the queue, with its committed state as a checkpoint.
+// JobResumed continues the job from its committed state, whether or not it has ended.
 type JobResumed struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	JobId         string                 `protobuf:"bytes,1,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
-	Request       []byte                 `protobuf:"bytes,2,opt,name=request,proto3" json:"request,omitempty"` // The settings as JSON, which may specify more steps.
+	Job           *JobStarted            `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"` // The next ID and the new settings, which may have more steps, without a state.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -470,177 +421,11 @@ func (*JobResumed) Descriptor() ([]byte, []int) {
 	return file_fsm_proto_rawDescGZIP(), []int{2}
 }
 
-func (x *JobResumed) GetJobId() string {
+func (x *JobResumed) GetJob() *JobStarted {
 	if x != nil {
-		return x.JobId
-	}
-	return ""
-}
-
-func (x *JobResumed) GetRequest() []byte {
-	if x != nil {
-		return x.Request
+		return x.Job
 	}
 	return nil
-}
-
-// JobQueued appends a job to the queue.
-type JobQueued struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	JobId         string                 `protobuf:"bytes,1,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"` // Generated at submission.
-	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`                // Must be unique. It names the output directory.
-	Request       []byte                 `protobuf:"bytes,3,opt,name=request,proto3" json:"request,omitempty"`          // The submitted settings as JSON.
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *JobQueued) Reset() {
-	*x = JobQueued{}
-	mi := &file_fsm_proto_msgTypes[3]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *JobQueued) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*JobQueued) ProtoMessage() {}
-
-func (x *JobQueued) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_proto_msgTypes[3]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use JobQueued.ProtoReflect.Descriptor instead.
-func (*JobQueued) Descriptor() ([]byte, []int) {
-	return file_fsm_proto_rawDescGZIP(), []int{3}
-}
-
-func (x *JobQueued) GetJobId() string {
-	if x != nil {
-		return x.JobId
-	}
-	return ""
-}
-
-func (x *JobQueued) GetName() string {
-	if x != nil {
-		return x.Name
-	}
-	return ""
-}
-
-func (x *JobQueued) GetRequest() []byte {
-	if x != nil {
-		return x.Request
-	}
-	return nil
-}
-
-// JobCancelled ends a queued or running job.
-type JobCancelled struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	JobId         string                 `protobuf:"bytes,1,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
-	Reason        string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"` // If set, the queued job fails for this reason instead.
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *JobCancelled) Reset() {
-	*x = JobCancelled{}
-	mi := &file_fsm_proto_msgTypes[4]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *JobCancelled) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*JobCancelled) ProtoMessage() {}
-
-func (x *JobCancelled) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_proto_msgTypes[4]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use JobCancelled.ProtoReflect.Descriptor instead.
-func (*JobCancelled) Descriptor() ([]byte, []int) {
-	return file_fsm_proto_rawDescGZIP(), []int{4}
-}
-
-func (x *JobCancelled) GetJobId() string {
-	if x != nil {
-		return x.JobId
-	}
-	return ""
-}
-
-func (x *JobCancelled) GetReason() string {
-	if x != nil {
-		return x.Reason
-	}
-	return ""
-}
-
-// JobPrioritized moves a job to the front of the queue.
-type JobPrioritized struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	JobId         string                 `protobuf:"bytes,1,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *JobPrioritized) Reset() {
-	*x = JobPrioritized{}
-	mi := &file_fsm_proto_msgTypes[5]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *JobPrioritized) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*JobPrioritized) ProtoMessage() {}
-
-func (x *JobPrioritized) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_proto_msgTypes[5]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use JobPrioritized.ProtoReflect.Descriptor instead.
-func (*JobPrioritized) Descriptor() ([]byte, []int) {
-	return file_fsm_proto_rawDescGZIP(), []int{5}
-}
-
-func (x *JobPrioritized) GetJobId() string {
-	if x != nil {
-		return x.JobId
-	}
-	return ""
 }
 
 type Member struct {
@@ -653,7 +438,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_fsm_proto_msgTypes[6]
+	mi := &file_fsm_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -665,7 +450,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_proto_msgTypes[6]
+	mi := &file_fsm_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -678,7 +463,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_fsm_proto_rawDescGZIP(), []int{6}
+	return file_fsm_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Member) GetId() string {
@@ -709,7 +494,7 @@ type GenerationStarted struct {
 
 func (x *GenerationStarted) Reset() {
 	*x = GenerationStarted{}
-	mi := &file_fsm_proto_msgTypes[7]
+	mi := &file_fsm_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -721,7 +506,7 @@ func (x *GenerationStarted) String() string {
 func (*GenerationStarted) ProtoMessage() {}
 
 func (x *GenerationStarted) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_proto_msgTypes[7]
+	mi := &file_fsm_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -734,7 +519,7 @@ func (x *GenerationStarted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GenerationStarted.ProtoReflect.Descriptor instead.
 func (*GenerationStarted) Descriptor() ([]byte, []int) {
-	return file_fsm_proto_rawDescGZIP(), []int{7}
+	return file_fsm_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *GenerationStarted) GetGeneration() uint64 {
@@ -799,7 +584,7 @@ type StepCommitted struct {
 
 func (x *StepCommitted) Reset() {
 	*x = StepCommitted{}
-	mi := &file_fsm_proto_msgTypes[8]
+	mi := &file_fsm_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -811,7 +596,7 @@ func (x *StepCommitted) String() string {
 func (*StepCommitted) ProtoMessage() {}
 
 func (x *StepCommitted) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_proto_msgTypes[8]
+	mi := &file_fsm_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -824,7 +609,7 @@ func (x *StepCommitted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepCommitted.ProtoReflect.Descriptor instead.
 func (*StepCommitted) Descriptor() ([]byte, []int) {
-	return file_fsm_proto_rawDescGZIP(), []int{8}
+	return file_fsm_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *StepCommitted) GetGeneration() uint64 {
@@ -967,7 +752,7 @@ type StateOffered struct {
 
 func (x *StateOffered) Reset() {
 	*x = StateOffered{}
-	mi := &file_fsm_proto_msgTypes[9]
+	mi := &file_fsm_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -979,7 +764,7 @@ func (x *StateOffered) String() string {
 func (*StateOffered) ProtoMessage() {}
 
 func (x *StateOffered) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_proto_msgTypes[9]
+	mi := &file_fsm_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -992,7 +777,7 @@ func (x *StateOffered) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StateOffered.ProtoReflect.Descriptor instead.
 func (*StateOffered) Descriptor() ([]byte, []int) {
-	return file_fsm_proto_rawDescGZIP(), []int{9}
+	return file_fsm_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *StateOffered) GetGeneration() uint64 {
@@ -1046,7 +831,7 @@ type EvaluationCommitted struct {
 
 func (x *EvaluationCommitted) Reset() {
 	*x = EvaluationCommitted{}
-	mi := &file_fsm_proto_msgTypes[10]
+	mi := &file_fsm_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1058,7 +843,7 @@ func (x *EvaluationCommitted) String() string {
 func (*EvaluationCommitted) ProtoMessage() {}
 
 func (x *EvaluationCommitted) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_proto_msgTypes[10]
+	mi := &file_fsm_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1071,7 +856,7 @@ func (x *EvaluationCommitted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EvaluationCommitted.ProtoReflect.Descriptor instead.
 func (*EvaluationCommitted) Descriptor() ([]byte, []int) {
-	return file_fsm_proto_rawDescGZIP(), []int{10}
+	return file_fsm_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *EvaluationCommitted) GetStep() int64 {
@@ -1168,7 +953,7 @@ type Selection struct {
 
 func (x *Selection) Reset() {
 	*x = Selection{}
-	mi := &file_fsm_proto_msgTypes[11]
+	mi := &file_fsm_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1180,7 +965,7 @@ func (x *Selection) String() string {
 func (*Selection) ProtoMessage() {}
 
 func (x *Selection) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_proto_msgTypes[11]
+	mi := &file_fsm_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1193,7 +978,7 @@ func (x *Selection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Selection.ProtoReflect.Descriptor instead.
 func (*Selection) Descriptor() ([]byte, []int) {
-	return file_fsm_proto_rawDescGZIP(), []int{11}
+	return file_fsm_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Selection) GetScore() float64 {
@@ -1220,7 +1005,7 @@ type JobFinished struct {
 
 func (x *JobFinished) Reset() {
 	*x = JobFinished{}
-	mi := &file_fsm_proto_msgTypes[12]
+	mi := &file_fsm_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1232,7 +1017,7 @@ func (x *JobFinished) String() string {
 func (*JobFinished) ProtoMessage() {}
 
 func (x *JobFinished) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_proto_msgTypes[12]
+	mi := &file_fsm_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1245,7 +1030,7 @@ func (x *JobFinished) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobFinished.ProtoReflect.Descriptor instead.
 func (*JobFinished) Descriptor() ([]byte, []int) {
-	return file_fsm_proto_rawDescGZIP(), []int{12}
+	return file_fsm_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *JobFinished) GetStoppedEarly() bool {
@@ -1266,7 +1051,7 @@ type JobFailed struct {
 
 func (x *JobFailed) Reset() {
 	*x = JobFailed{}
-	mi := &file_fsm_proto_msgTypes[13]
+	mi := &file_fsm_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1278,7 +1063,7 @@ func (x *JobFailed) String() string {
 func (*JobFailed) ProtoMessage() {}
 
 func (x *JobFailed) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_proto_msgTypes[13]
+	mi := &file_fsm_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1291,7 +1076,7 @@ func (x *JobFailed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobFailed.ProtoReflect.Descriptor instead.
 func (*JobFailed) Descriptor() ([]byte, []int) {
-	return file_fsm_proto_rawDescGZIP(), []int{13}
+	return file_fsm_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *JobFailed) GetStep() int64 {
@@ -1320,7 +1105,7 @@ type CoordinatorJoined struct {
 
 func (x *CoordinatorJoined) Reset() {
 	*x = CoordinatorJoined{}
-	mi := &file_fsm_proto_msgTypes[14]
+	mi := &file_fsm_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1332,7 +1117,7 @@ func (x *CoordinatorJoined) String() string {
 func (*CoordinatorJoined) ProtoMessage() {}
 
 func (x *CoordinatorJoined) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_proto_msgTypes[14]
+	mi := &file_fsm_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1345,7 +1130,7 @@ func (x *CoordinatorJoined) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CoordinatorJoined.ProtoReflect.Descriptor instead.
 func (*CoordinatorJoined) Descriptor() ([]byte, []int) {
-	return file_fsm_proto_rawDescGZIP(), []int{14}
+	return file_fsm_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *CoordinatorJoined) GetId() string {
@@ -1378,7 +1163,7 @@ type TokenCreated struct {
 
 func (x *TokenCreated) Reset() {
 	*x = TokenCreated{}
-	mi := &file_fsm_proto_msgTypes[15]
+	mi := &file_fsm_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1390,7 +1175,7 @@ func (x *TokenCreated) String() string {
 func (*TokenCreated) ProtoMessage() {}
 
 func (x *TokenCreated) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_proto_msgTypes[15]
+	mi := &file_fsm_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1403,7 +1188,7 @@ func (x *TokenCreated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokenCreated.ProtoReflect.Descriptor instead.
 func (*TokenCreated) Descriptor() ([]byte, []int) {
-	return file_fsm_proto_rawDescGZIP(), []int{15}
+	return file_fsm_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *TokenCreated) GetId() string {
@@ -1465,7 +1250,7 @@ type TokenRevoked struct {
 
 func (x *TokenRevoked) Reset() {
 	*x = TokenRevoked{}
-	mi := &file_fsm_proto_msgTypes[16]
+	mi := &file_fsm_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1477,7 +1262,7 @@ func (x *TokenRevoked) String() string {
 func (*TokenRevoked) ProtoMessage() {}
 
 func (x *TokenRevoked) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_proto_msgTypes[16]
+	mi := &file_fsm_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1490,7 +1275,7 @@ func (x *TokenRevoked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokenRevoked.ProtoReflect.Descriptor instead.
 func (*TokenRevoked) Descriptor() ([]byte, []int) {
-	return file_fsm_proto_rawDescGZIP(), []int{16}
+	return file_fsm_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *TokenRevoked) GetId() string {
@@ -1511,7 +1296,7 @@ type EpochStat struct {
 
 func (x *EpochStat) Reset() {
 	*x = EpochStat{}
-	mi := &file_fsm_proto_msgTypes[17]
+	mi := &file_fsm_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1523,7 +1308,7 @@ func (x *EpochStat) String() string {
 func (*EpochStat) ProtoMessage() {}
 
 func (x *EpochStat) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_proto_msgTypes[17]
+	mi := &file_fsm_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1536,7 +1321,7 @@ func (x *EpochStat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EpochStat.ProtoReflect.Descriptor instead.
 func (*EpochStat) Descriptor() ([]byte, []int) {
-	return file_fsm_proto_rawDescGZIP(), []int{17}
+	return file_fsm_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *EpochStat) GetLossSum() float64 {
@@ -1553,160 +1338,11 @@ func (x *EpochStat) GetTokens() int64 {
 	return 0
 }
 
-// JobEnded summarizes an ended job.
-type JobEnded struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Job           *JobQueued             `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
-	Status        string                 `protobuf:"bytes,2,opt,name=status,proto3" json:"status,omitempty"`   // finished, failed or cancelled
-	Reason        string                 `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`   // The failure reason.
-	Archive       []byte                 `protobuf:"bytes,4,opt,name=archive,proto3" json:"archive,omitempty"` // The machine's final snapshot; kept only for recent jobs.
-	Step          int64                  `protobuf:"varint,5,opt,name=step,proto3" json:"step,omitempty"`      // Committed steps.
-	TotalSteps    int64                  `protobuf:"varint,6,opt,name=total_steps,json=totalSteps,proto3" json:"total_steps,omitempty"`
-	Spec          []byte                 `protobuf:"bytes,7,opt,name=spec,proto3" json:"spec,omitempty"`                                  // Resolved settings; empty if the job never ran.
-	StateDigest   []byte                 `protobuf:"bytes,8,opt,name=state_digest,json=stateDigest,proto3" json:"state_digest,omitempty"` // BLAKE3 of the final trainer state.
-	Seconds       float64                `protobuf:"fixed64,9,opt,name=seconds,proto3" json:"seconds,omitempty"`                          // The total time of committed steps and evaluations.
-	Evaluations   []*EvaluationCommitted `protobuf:"bytes,10,rep,name=evaluations,proto3" json:"evaluations,omitempty"`
-	Majority      []byte                 `protobuf:"bytes,11,opt,name=majority,proto3" json:"majority,omitempty"`                    // The majority class's metrics as JSON, if any.
-	Untuned       []byte                 `protobuf:"bytes,12,opt,name=untuned,proto3" json:"untuned,omitempty"`                      // The untuned model's metrics as JSON, if any.
-	Notices       []byte                 `protobuf:"bytes,13,opt,name=notices,proto3" json:"notices,omitempty"`                      // As in JobStarted.
-	ResumedAs     string                 `protobuf:"bytes,14,opt,name=resumed_as,json=resumedAs,proto3" json:"resumed_as,omitempty"` // The ID of the latest attempt to resume it, which may still be queued.
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *JobEnded) Reset() {
-	*x = JobEnded{}
-	mi := &file_fsm_proto_msgTypes[18]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *JobEnded) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*JobEnded) ProtoMessage() {}
-
-func (x *JobEnded) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_proto_msgTypes[18]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use JobEnded.ProtoReflect.Descriptor instead.
-func (*JobEnded) Descriptor() ([]byte, []int) {
-	return file_fsm_proto_rawDescGZIP(), []int{18}
-}
-
-func (x *JobEnded) GetJob() *JobQueued {
-	if x != nil {
-		return x.Job
-	}
-	return nil
-}
-
-func (x *JobEnded) GetStatus() string {
-	if x != nil {
-		return x.Status
-	}
-	return ""
-}
-
-func (x *JobEnded) GetReason() string {
-	if x != nil {
-		return x.Reason
-	}
-	return ""
-}
-
-func (x *JobEnded) GetArchive() []byte {
-	if x != nil {
-		return x.Archive
-	}
-	return nil
-}
-
-func (x *JobEnded) GetStep() int64 {
-	if x != nil {
-		return x.Step
-	}
-	return 0
-}
-
-func (x *JobEnded) GetTotalSteps() int64 {
-	if x != nil {
-		return x.TotalSteps
-	}
-	return 0
-}
-
-func (x *JobEnded) GetSpec() []byte {
-	if x != nil {
-		return x.Spec
-	}
-	return nil
-}
-
-func (x *JobEnded) GetStateDigest() []byte {
-	if x != nil {
-		return x.StateDigest
-	}
-	return nil
-}
-
-func (x *JobEnded) GetSeconds() float64 {
-	if x != nil {
-		return x.Seconds
-	}
-	return 0
-}
-
-func (x *JobEnded) GetEvaluations() []*EvaluationCommitted {
-	if x != nil {
-		return x.Evaluations
-	}
-	return nil
-}
-
-func (x *JobEnded) GetMajority() []byte {
-	if x != nil {
-		return x.Majority
-	}
-	return nil
-}
-
-func (x *JobEnded) GetUntuned() []byte {
-	if x != nil {
-		return x.Untuned
-	}
-	return nil
-}
-
-func (x *JobEnded) GetNotices() []byte {
-	if x != nil {
-		return x.Notices
-	}
-	return nil
-}
-
-func (x *JobEnded) GetResumedAs() string {
-	if x != nil {
-		return x.ResumedAs
-	}
-	return ""
-}
-
 // Snapshot is the whole state machine.
 type Snapshot struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	Version         uint32                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
-	Job             *JobStarted            `protobuf:"bytes,2,opt,name=job,proto3" json:"job,omitempty"` // Without the state; absent before any job.
+	Job             *JobStarted            `protobuf:"bytes,2,opt,name=job,proto3" json:"job,omitempty"` // Without the state; absent before it starts.
 	Generation      uint64                 `protobuf:"varint,3,opt,name=generation,proto3" json:"generation,omitempty"`
 	Members         []*Member              `protobuf:"bytes,4,rep,name=members,proto3" json:"members,omitempty"`                                  // By rank.
 	Step            int64                  `protobuf:"varint,5,opt,name=step,proto3" json:"step,omitempty"`                                       // The number of committed steps.
@@ -1724,19 +1360,14 @@ type Snapshot struct {
 	Coordinators    []*CoordinatorJoined   `protobuf:"bytes,17,rep,name=coordinators,proto3" json:"coordinators,omitempty"` // Sorted by id.
 	BestLoss        float64                `protobuf:"fixed64,18,opt,name=best_loss,json=bestLoss,proto3" json:"best_loss,omitempty"`
 	Numerics        string                 `protobuf:"bytes,19,opt,name=numerics,proto3" json:"numerics,omitempty"`
-	Failed          *JobFailed             `protobuf:"bytes,20,opt,name=failed,proto3" json:"failed,omitempty"`   // Absent unless the job has failed.
-	Request         *JobQueued             `protobuf:"bytes,21,opt,name=request,proto3" json:"request,omitempty"` // The current job as it was submitted.
-	Queue           []*JobQueued           `protobuf:"bytes,22,rep,name=queue,proto3" json:"queue,omitempty"`     // The queued jobs in order.
-	Ended           []*JobEnded            `protobuf:"bytes,23,rep,name=ended,proto3" json:"ended,omitempty"`     // Oldest first.
-	Cancelled       bool                   `protobuf:"varint,24,opt,name=cancelled,proto3" json:"cancelled,omitempty"`
+	Failed          *JobFailed             `protobuf:"bytes,20,opt,name=failed,proto3" json:"failed,omitempty"`                                           // Absent unless the job has failed.
 	Seconds         float64                `protobuf:"fixed64,25,opt,name=seconds,proto3" json:"seconds,omitempty"`                                       // The total time of committed steps and evaluations.
-	FirstGeneration uint64                 `protobuf:"varint,26,opt,name=first_generation,json=firstGeneration,proto3" json:"first_generation,omitempty"` // The last generation before the job.
+	FirstGeneration uint64                 `protobuf:"varint,26,opt,name=first_generation,json=firstGeneration,proto3" json:"first_generation,omitempty"` // The last generation before the job was started or resumed.
 	StateSize       int64                  `protobuf:"varint,27,opt,name=state_size,json=stateSize,proto3" json:"state_size,omitempty"`                   // The size in bytes if the state is a blob, and otherwise 0.
 	BestDigest      []byte                 `protobuf:"bytes,28,opt,name=best_digest,json=bestDigest,proto3" json:"best_digest,omitempty"`
 	BestSize        int64                  `protobuf:"varint,29,opt,name=best_size,json=bestSize,proto3" json:"best_size,omitempty"`
 	Offered         *StateOffered          `protobuf:"bytes,30,opt,name=offered,proto3" json:"offered,omitempty"` // The pending offer, if any.
 	Untuned         *EvaluationCommitted   `protobuf:"bytes,31,opt,name=untuned,proto3" json:"untuned,omitempty"`
-	Checkpoints     [][]byte               `protobuf:"bytes,32,rep,name=checkpoints,proto3" json:"checkpoints,omitempty"`                        // Snapshots of the queued jobs that have run before.
 	MixedFrom       int64                  `protobuf:"varint,33,opt,name=mixed_from,json=mixedFrom,proto3" json:"mixed_from,omitempty"`          // The first step that another numerics class may have computed, or 0.
 	PatienceFrom    int64                  `protobuf:"varint,34,opt,name=patience_from,json=patienceFrom,proto3" json:"patience_from,omitempty"` // The number of evaluations that early stopping no longer counts.
 	Tokens          []*TokenCreated        `protobuf:"bytes,35,rep,name=tokens,proto3" json:"tokens,omitempty"`                                  // Oldest first.
@@ -1747,7 +1378,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_fsm_proto_msgTypes[19]
+	mi := &file_fsm_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1759,7 +1390,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_proto_msgTypes[19]
+	mi := &file_fsm_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1772,7 +1403,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_fsm_proto_rawDescGZIP(), []int{19}
+	return file_fsm_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Snapshot) GetVersion() uint32 {
@@ -1915,34 +1546,6 @@ func (x *Snapshot) GetFailed() *JobFailed {
 	return nil
 }
 
-func (x *Snapshot) GetRequest() *JobQueued {
-	if x != nil {
-		return x.Request
-	}
-	return nil
-}
-
-func (x *Snapshot) GetQueue() []*JobQueued {
-	if x != nil {
-		return x.Queue
-	}
-	return nil
-}
-
-func (x *Snapshot) GetEnded() []*JobEnded {
-	if x != nil {
-		return x.Ended
-	}
-	return nil
-}
-
-func (x *Snapshot) GetCancelled() bool {
-	if x != nil {
-		return x.Cancelled
-	}
-	return false
-}
-
 func (x *Snapshot) GetSeconds() float64 {
 	if x != nil {
 		return x.Seconds
@@ -1992,13 +1595,6 @@ func (x *Snapshot) GetUntuned() *EvaluationCommitted {
 	return nil
 }
 
-func (x *Snapshot) GetCheckpoints() [][]byte {
-	if x != nil {
-		return x.Checkpoints
-	}
-	return nil
-}
-
 func (x *Snapshot) GetMixedFrom() int64 {
 	if x != nil {
 		return x.MixedFrom
@@ -2039,7 +1635,7 @@ type InitialState struct {
 
 func (x *InitialState) Reset() {
 	*x = InitialState{}
-	mi := &file_fsm_proto_msgTypes[20]
+	mi := &file_fsm_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2051,7 +1647,7 @@ func (x *InitialState) String() string {
 func (*InitialState) ProtoMessage() {}
 
 func (x *InitialState) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_proto_msgTypes[20]
+	mi := &file_fsm_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2064,7 +1660,7 @@ func (x *InitialState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InitialState.ProtoReflect.Descriptor instead.
 func (*InitialState) Descriptor() ([]byte, []int) {
-	return file_fsm_proto_rawDescGZIP(), []int{20}
+	return file_fsm_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *InitialState) GetState() []byte {
@@ -2093,7 +1689,7 @@ var File_fsm_proto protoreflect.FileDescriptor
 const file_fsm_proto_rawDesc = "" +
 	"\n" +
 	"\tfsm.proto\x12\n" +
-	"dpt.fsm.v1\"\xb8\a\n" +
+	"dpt.fsm.v1\"\xf8\x05\n" +
 	"\x05Entry\x129\n" +
 	"\vjob_started\x18\x01 \x01(\v2\x16.dpt.fsm.v1.JobStartedH\x00R\n" +
 	"jobStarted\x12N\n" +
@@ -2103,18 +1699,14 @@ const file_fsm_proto_rawDesc = "" +
 	"\fjob_finished\x18\x05 \x01(\v2\x17.dpt.fsm.v1.JobFinishedH\x00R\vjobFinished\x12N\n" +
 	"\x12coordinator_joined\x18\x06 \x01(\v2\x1d.dpt.fsm.v1.CoordinatorJoinedH\x00R\x11coordinatorJoined\x126\n" +
 	"\n" +
-	"job_failed\x18\a \x01(\v2\x15.dpt.fsm.v1.JobFailedH\x00R\tjobFailed\x126\n" +
-	"\n" +
-	"job_queued\x18\b \x01(\v2\x15.dpt.fsm.v1.JobQueuedH\x00R\tjobQueued\x12?\n" +
-	"\rjob_cancelled\x18\t \x01(\v2\x18.dpt.fsm.v1.JobCancelledH\x00R\fjobCancelled\x12?\n" +
+	"job_failed\x18\a \x01(\v2\x15.dpt.fsm.v1.JobFailedH\x00R\tjobFailed\x12?\n" +
 	"\rstate_offered\x18\n" +
-	" \x01(\v2\x18.dpt.fsm.v1.StateOfferedH\x00R\fstateOffered\x12E\n" +
-	"\x0fjob_prioritized\x18\v \x01(\v2\x1a.dpt.fsm.v1.JobPrioritizedH\x00R\x0ejobPrioritized\x129\n" +
+	" \x01(\v2\x18.dpt.fsm.v1.StateOfferedH\x00R\fstateOffered\x129\n" +
 	"\vjob_resumed\x18\f \x01(\v2\x16.dpt.fsm.v1.JobResumedH\x00R\n" +
 	"jobResumed\x12?\n" +
 	"\rtoken_created\x18\r \x01(\v2\x18.dpt.fsm.v1.TokenCreatedH\x00R\ftokenCreated\x12?\n" +
 	"\rtoken_revoked\x18\x0e \x01(\v2\x18.dpt.fsm.v1.TokenRevokedH\x00R\ftokenRevokedB\x06\n" +
-	"\x04body\"\xe3\x02\n" +
+	"\x04body\"\xe5\x02\n" +
 	"\n" +
 	"JobStarted\x12\x15\n" +
 	"\x06job_id\x18\x01 \x01(\tR\x05jobId\x12\x12\n" +
@@ -2126,26 +1718,16 @@ const file_fsm_proto_rawDesc = "" +
 	"\fstate_digest\x18\x06 \x01(\fR\vstateDigest\x12\x1a\n" +
 	"\bpatience\x18\a \x01(\x03R\bpatience\x12\x1d\n" +
 	"\n" +
-	"state_size\x18\b \x01(\x03R\tstateSize\x12\x18\n" +
-	"\ablocked\x18\t \x03(\tR\ablocked\x12\x1a\n" +
+	"state_size\x18\b \x01(\x03R\tstateSize\x12\x1a\n" +
+	"\breplaces\x18\t \x01(\tR\breplaces\x12\x1a\n" +
 	"\bmajority\x18\n" +
 	" \x01(\fR\bmajority\x12\x1d\n" +
 	"\n" +
 	"stop_after\x18\v \x01(\x03R\tstopAfter\x12\x18\n" +
-	"\anotices\x18\f \x01(\fR\anotices\"=\n" +
+	"\anotices\x18\f \x01(\fR\anotices\"6\n" +
 	"\n" +
-	"JobResumed\x12\x15\n" +
-	"\x06job_id\x18\x01 \x01(\tR\x05jobId\x12\x18\n" +
-	"\arequest\x18\x02 \x01(\fR\arequest\"P\n" +
-	"\tJobQueued\x12\x15\n" +
-	"\x06job_id\x18\x01 \x01(\tR\x05jobId\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
-	"\arequest\x18\x03 \x01(\fR\arequest\"=\n" +
-	"\fJobCancelled\x12\x15\n" +
-	"\x06job_id\x18\x01 \x01(\tR\x05jobId\x12\x16\n" +
-	"\x06reason\x18\x02 \x01(\tR\x06reason\"'\n" +
-	"\x0eJobPrioritized\x12\x15\n" +
-	"\x06job_id\x18\x01 \x01(\tR\x05jobId\",\n" +
+	"JobResumed\x12(\n" +
+	"\x03job\x18\x01 \x01(\v2\x16.dpt.fsm.v1.JobStartedR\x03job\",\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04addr\x18\x02 \x01(\tR\x04addr\"\xb4\x01\n" +
@@ -2228,26 +1810,7 @@ const file_fsm_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\">\n" +
 	"\tEpochStat\x12\x19\n" +
 	"\bloss_sum\x18\x01 \x01(\x01R\alossSum\x12\x16\n" +
-	"\x06tokens\x18\x02 \x01(\x03R\x06tokens\"\xb5\x03\n" +
-	"\bJobEnded\x12'\n" +
-	"\x03job\x18\x01 \x01(\v2\x15.dpt.fsm.v1.JobQueuedR\x03job\x12\x16\n" +
-	"\x06status\x18\x02 \x01(\tR\x06status\x12\x16\n" +
-	"\x06reason\x18\x03 \x01(\tR\x06reason\x12\x18\n" +
-	"\aarchive\x18\x04 \x01(\fR\aarchive\x12\x12\n" +
-	"\x04step\x18\x05 \x01(\x03R\x04step\x12\x1f\n" +
-	"\vtotal_steps\x18\x06 \x01(\x03R\n" +
-	"totalSteps\x12\x12\n" +
-	"\x04spec\x18\a \x01(\fR\x04spec\x12!\n" +
-	"\fstate_digest\x18\b \x01(\fR\vstateDigest\x12\x18\n" +
-	"\aseconds\x18\t \x01(\x01R\aseconds\x12A\n" +
-	"\vevaluations\x18\n" +
-	" \x03(\v2\x1f.dpt.fsm.v1.EvaluationCommittedR\vevaluations\x12\x1a\n" +
-	"\bmajority\x18\v \x01(\fR\bmajority\x12\x18\n" +
-	"\auntuned\x18\f \x01(\fR\auntuned\x12\x18\n" +
-	"\anotices\x18\r \x01(\fR\anotices\x12\x1d\n" +
-	"\n" +
-	"resumed_as\x18\x0e \x01(\tR\tresumedAs\"\xf7\n" +
-	"\n" +
+	"\x06tokens\x18\x02 \x01(\x03R\x06tokens\"\xad\t\n" +
 	"\bSnapshot\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12(\n" +
 	"\x03job\x18\x02 \x01(\v2\x16.dpt.fsm.v1.JobStartedR\x03job\x12\x1e\n" +
@@ -2273,11 +1836,7 @@ const file_fsm_proto_rawDesc = "" +
 	"\fcoordinators\x18\x11 \x03(\v2\x1d.dpt.fsm.v1.CoordinatorJoinedR\fcoordinators\x12\x1b\n" +
 	"\tbest_loss\x18\x12 \x01(\x01R\bbestLoss\x12\x1a\n" +
 	"\bnumerics\x18\x13 \x01(\tR\bnumerics\x12-\n" +
-	"\x06failed\x18\x14 \x01(\v2\x15.dpt.fsm.v1.JobFailedR\x06failed\x12/\n" +
-	"\arequest\x18\x15 \x01(\v2\x15.dpt.fsm.v1.JobQueuedR\arequest\x12+\n" +
-	"\x05queue\x18\x16 \x03(\v2\x15.dpt.fsm.v1.JobQueuedR\x05queue\x12*\n" +
-	"\x05ended\x18\x17 \x03(\v2\x14.dpt.fsm.v1.JobEndedR\x05ended\x12\x1c\n" +
-	"\tcancelled\x18\x18 \x01(\bR\tcancelled\x12\x18\n" +
+	"\x06failed\x18\x14 \x01(\v2\x15.dpt.fsm.v1.JobFailedR\x06failed\x12\x18\n" +
 	"\aseconds\x18\x19 \x01(\x01R\aseconds\x12)\n" +
 	"\x10first_generation\x18\x1a \x01(\x04R\x0ffirstGeneration\x12\x1d\n" +
 	"\n" +
@@ -2286,8 +1845,7 @@ const file_fsm_proto_rawDesc = "" +
 	"bestDigest\x12\x1b\n" +
 	"\tbest_size\x18\x1d \x01(\x03R\bbestSize\x122\n" +
 	"\aoffered\x18\x1e \x01(\v2\x18.dpt.fsm.v1.StateOfferedR\aoffered\x129\n" +
-	"\auntuned\x18\x1f \x01(\v2\x1f.dpt.fsm.v1.EvaluationCommittedR\auntuned\x12 \n" +
-	"\vcheckpoints\x18  \x03(\fR\vcheckpoints\x12\x1d\n" +
+	"\auntuned\x18\x1f \x01(\v2\x1f.dpt.fsm.v1.EvaluationCommittedR\auntuned\x12\x1d\n" +
 	"\n" +
 	"mixed_from\x18! \x01(\x03R\tmixedFrom\x12#\n" +
 	"\rpatience_from\x18\" \x01(\x03R\fpatienceFrom\x120\n" +
@@ -2310,70 +1868,59 @@ func file_fsm_proto_rawDescGZIP() []byte {
 	return file_fsm_proto_rawDescData
 }
 
-var file_fsm_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
+var file_fsm_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
 var file_fsm_proto_goTypes = []any{
 	(*Entry)(nil),               // 0: dpt.fsm.v1.Entry
 	(*JobStarted)(nil),          // 1: dpt.fsm.v1.JobStarted
 	(*JobResumed)(nil),          // 2: dpt.fsm.v1.JobResumed
-	(*JobQueued)(nil),           // 3: dpt.fsm.v1.JobQueued
-	(*JobCancelled)(nil),        // 4: dpt.fsm.v1.JobCancelled
-	(*JobPrioritized)(nil),      // 5: dpt.fsm.v1.JobPrioritized
-	(*Member)(nil),              // 6: dpt.fsm.v1.Member
-	(*GenerationStarted)(nil),   // 7: dpt.fsm.v1.GenerationStarted
-	(*StepCommitted)(nil),       // 8: dpt.fsm.v1.StepCommitted
-	(*StateOffered)(nil),        // 9: dpt.fsm.v1.StateOffered
-	(*EvaluationCommitted)(nil), // 10: dpt.fsm.v1.EvaluationCommitted
-	(*Selection)(nil),           // 11: dpt.fsm.v1.Selection
-	(*JobFinished)(nil),         // 12: dpt.fsm.v1.JobFinished
-	(*JobFailed)(nil),           // 13: dpt.fsm.v1.JobFailed
-	(*CoordinatorJoined)(nil),   // 14: dpt.fsm.v1.CoordinatorJoined
-	(*TokenCreated)(nil),        // 15: dpt.fsm.v1.TokenCreated
-	(*TokenRevoked)(nil),        // 16: dpt.fsm.v1.TokenRevoked
-	(*EpochStat)(nil),           // 17: dpt.fsm.v1.EpochStat
-	(*JobEnded)(nil),            // 18: dpt.fsm.v1.JobEnded
-	(*Snapshot)(nil),            // 19: dpt.fsm.v1.Snapshot
-	(*InitialState)(nil),        // 20: dpt.fsm.v1.InitialState
+	(*Member)(nil),              // 3: dpt.fsm.v1.Member
+	(*GenerationStarted)(nil),   // 4: dpt.fsm.v1.GenerationStarted
+	(*StepCommitted)(nil),       // 5: dpt.fsm.v1.StepCommitted
+	(*StateOffered)(nil),        // 6: dpt.fsm.v1.StateOffered
+	(*EvaluationCommitted)(nil), // 7: dpt.fsm.v1.EvaluationCommitted
+	(*Selection)(nil),           // 8: dpt.fsm.v1.Selection
+	(*JobFinished)(nil),         // 9: dpt.fsm.v1.JobFinished
+	(*JobFailed)(nil),           // 10: dpt.fsm.v1.JobFailed
+	(*CoordinatorJoined)(nil),   // 11: dpt.fsm.v1.CoordinatorJoined
+	(*TokenCreated)(nil),        // 12: dpt.fsm.v1.TokenCreated
+	(*TokenRevoked)(nil),        // 13: dpt.fsm.v1.TokenRevoked
+	(*EpochStat)(nil),           // 14: dpt.fsm.v1.EpochStat
+	(*Snapshot)(nil),            // 15: dpt.fsm.v1.Snapshot
+	(*InitialState)(nil),        // 16: dpt.fsm.v1.InitialState
 }
 var file_fsm_proto_depIdxs = []int32{
 	1,  // 0: dpt.fsm.v1.Entry.job_started:type_name -> dpt.fsm.v1.JobStarted
-	7,  // 1: dpt.fsm.v1.Entry.generation_started:type_name -> dpt.fsm.v1.GenerationStarted
-	8,  // 2: dpt.fsm.v1.Entry.step_committed:type_name -> dpt.fsm.v1.StepCommitted
-	10, // 3: dpt.fsm.v1.Entry.evaluation_committed:type_name -> dpt.fsm.v1.EvaluationCommitted
-	12, // 4: dpt.fsm.v1.Entry.job_finished:type_name -> dpt.fsm.v1.JobFinished
-	14, // 5: dpt.fsm.v1.Entry.coordinator_joined:type_name -> dpt.fsm.v1.CoordinatorJoined
-	13, // 6: dpt.fsm.v1.Entry.job_failed:type_name -> dpt.fsm.v1.JobFailed
-	3,  // 7: dpt.fsm.v1.Entry.job_queued:type_name -> dpt.fsm.v1.JobQueued
-	4,  // 8: dpt.fsm.v1.Entry.job_cancelled:type_name -> dpt.fsm.v1.JobCancelled
-	9,  // 9: dpt.fsm.v1.Entry.state_offered:type_name -> dpt.fsm.v1.StateOffered
-	5,  // 10: dpt.fsm.v1.Entry.job_prioritized:type_name -> dpt.fsm.v1.JobPrioritized
-	2,  // 11: dpt.fsm.v1.Entry.job_resumed:type_name -> dpt.fsm.v1.JobResumed
-	15, // 12: dpt.fsm.v1.Entry.token_created:type_name -> dpt.fsm.v1.TokenCreated
-	16, // 13: dpt.fsm.v1.Entry.token_revoked:type_name -> dpt.fsm.v1.TokenRevoked
-	6,  // 14: dpt.fsm.v1.GenerationStarted.members:type_name -> dpt.fsm.v1.Member
-	8,  // 15: dpt.fsm.v1.StepCommitted.earlier:type_name -> dpt.fsm.v1.StepCommitted
-	10, // 16: dpt.fsm.v1.StepCommitted.evaluation:type_name -> dpt.fsm.v1.EvaluationCommitted
-	11, // 17: dpt.fsm.v1.EvaluationCommitted.sample:type_name -> dpt.fsm.v1.Selection
-	3,  // 18: dpt.fsm.v1.JobEnded.job:type_name -> dpt.fsm.v1.JobQueued
-	10, // 19: dpt.fsm.v1.JobEnded.evaluations:type_name -> dpt.fsm.v1.EvaluationCommitted
-	1,  // 20: dpt.fsm.v1.Snapshot.job:type_name -> dpt.fsm.v1.JobStarted
-	6,  // 21: dpt.fsm.v1.Snapshot.members:type_name -> dpt.fsm.v1.Member
-	10, // 22: dpt.fsm.v1.Snapshot.evaluations:type_name -> dpt.fsm.v1.EvaluationCommitted
-	17, // 23: dpt.fsm.v1.Snapshot.epochs:type_name -> dpt.fsm.v1.EpochStat
-	8,  // 24: dpt.fsm.v1.Snapshot.recent:type_name -> dpt.fsm.v1.StepCommitted
-	14, // 25: dpt.fsm.v1.Snapshot.coordinators:type_name -> dpt.fsm.v1.CoordinatorJoined
-	13, // 26: dpt.fsm.v1.Snapshot.failed:type_name -> dpt.fsm.v1.JobFailed
-	3,  // 27: dpt.fsm.v1.Snapshot.request:type_name -> dpt.fsm.v1.JobQueued
-	3,  // 28: dpt.fsm.v1.Snapshot.queue:type_name -> dpt.fsm.v1.JobQueued
-	18, // 29: dpt.fsm.v1.Snapshot.ended:type_name -> dpt.fsm.v1.JobEnded
-	9,  // 30: dpt.fsm.v1.Snapshot.offered:type_name -> dpt.fsm.v1.StateOffered
-	10, // 31: dpt.fsm.v1.Snapshot.untuned:type_name -> dpt.fsm.v1.EvaluationCommitted
-	15, // 32: dpt.fsm.v1.Snapshot.tokens:type_name -> dpt.fsm.v1.TokenCreated
-	20, // 33: dpt.fsm.v1.Snapshot.initial:type_name -> dpt.fsm.v1.InitialState
-	34, // [34:34] is the sub-list for method output_type
-	34, // [34:34] is the sub-list for method input_type
-	34, // [34:34] is the sub-list for extension type_name
-	34, // [34:34] is the sub-list for extension extendee
-	0,  // [0:34] is the sub-list for field type_name
+	4,  // 1: dpt.fsm.v1.Entry.generation_started:type_name -> dpt.fsm.v1.GenerationStarted
+	5,  // 2: dpt.fsm.v1.Entry.step_committed:type_name -> dpt.fsm.v1.StepCommitted
+	7,  // 3: dpt.fsm.v1.Entry.evaluation_committed:type_name -> dpt.fsm.v1.EvaluationCommitted
+	9,  // 4: dpt.fsm.v1.Entry.job_finished:type_name -> dpt.fsm.v1.JobFinished
+	11, // 5: dpt.fsm.v1.Entry.coordinator_joined:type_name -> dpt.fsm.v1.CoordinatorJoined
+	10, // 6: dpt.fsm.v1.Entry.job_failed:type_name -> dpt.fsm.v1.JobFailed
+	6,  // 7: dpt.fsm.v1.Entry.state_offered:type_name -> dpt.fsm.v1.StateOffered
+	2,  // 8: dpt.fsm.v1.Entry.job_resumed:type_name -> dpt.fsm.v1.JobResumed
+	12, // 9: dpt.fsm.v1.Entry.token_created:type_name -> dpt.fsm.v1.TokenCreated
+	13, // 10: dpt.fsm.v1.Entry.token_revoked:type_name -> dpt.fsm.v1.TokenRevoked
+	1,  // 11: dpt.fsm.v1.JobResumed.job:type_name -> dpt.fsm.v1.JobStarted
+	3,  // 12: dpt.fsm.v1.GenerationStarted.members:type_name -> dpt.fsm.v1.Member
+	5,  // 13: dpt.fsm.v1.StepCommitted.earlier:type_name -> dpt.fsm.v1.StepCommitted
+	7,  // 14: dpt.fsm.v1.StepCommitted.evaluation:type_name -> dpt.fsm.v1.EvaluationCommitted
+	8,  // 15: dpt.fsm.v1.EvaluationCommitted.sample:type_name -> dpt.fsm.v1.Selection
+	1,  // 16: dpt.fsm.v1.Snapshot.job:type_name -> dpt.fsm.v1.JobStarted
+	3,  // 17: dpt.fsm.v1.Snapshot.members:type_name -> dpt.fsm.v1.Member
+	7,  // 18: dpt.fsm.v1.Snapshot.evaluations:type_name -> dpt.fsm.v1.EvaluationCommitted
+	14, // 19: dpt.fsm.v1.Snapshot.epochs:type_name -> dpt.fsm.v1.EpochStat
+	5,  // 20: dpt.fsm.v1.Snapshot.recent:type_name -> dpt.fsm.v1.StepCommitted
+	11, // 21: dpt.fsm.v1.Snapshot.coordinators:type_name -> dpt.fsm.v1.CoordinatorJoined
+	10, // 22: dpt.fsm.v1.Snapshot.failed:type_name -> dpt.fsm.v1.JobFailed
+	6,  // 23: dpt.fsm.v1.Snapshot.offered:type_name -> dpt.fsm.v1.StateOffered
+	7,  // 24: dpt.fsm.v1.Snapshot.untuned:type_name -> dpt.fsm.v1.EvaluationCommitted
+	12, // 25: dpt.fsm.v1.Snapshot.tokens:type_name -> dpt.fsm.v1.TokenCreated
+	16, // 26: dpt.fsm.v1.Snapshot.initial:type_name -> dpt.fsm.v1.InitialState
+	27, // [27:27] is the sub-list for method output_type
+	27, // [27:27] is the sub-list for method input_type
+	27, // [27:27] is the sub-list for extension type_name
+	27, // [27:27] is the sub-list for extension extendee
+	0,  // [0:27] is the sub-list for field type_name
 }
 
 func init() { file_fsm_proto_init() }
@@ -2389,10 +1936,7 @@ func file_fsm_proto_init() {
 		(*Entry_JobFinished)(nil),
 		(*Entry_CoordinatorJoined)(nil),
 		(*Entry_JobFailed)(nil),
-		(*Entry_JobQueued)(nil),
-		(*Entry_JobCancelled)(nil),
 		(*Entry_StateOffered)(nil),
-		(*Entry_JobPrioritized)(nil),
 		(*Entry_JobResumed)(nil),
 		(*Entry_TokenCreated)(nil),
 		(*Entry_TokenRevoked)(nil),
@@ -2403,7 +1947,7 @@ func file_fsm_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fsm_proto_rawDesc), len(file_fsm_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   21,
+			NumMessages:   17,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

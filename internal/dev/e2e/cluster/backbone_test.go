@@ -20,7 +20,6 @@ import (
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/internal/net/download"
-	"github.com/dptune/dpt/internal/redact"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/checkpoint"
@@ -167,8 +166,8 @@ func TestEngineErrorKeepsCachedModel(t *testing.T) {
 
 	err := endOf(t, ended)
 	require.Error(t, err)
-	assert.Truef(t, strings.HasSuffix(redact.Message(err), failure.Error()),
-		"got %v, want the unredacted error %q", err, failure)
+	assert.Truef(t, strings.HasSuffix(err.Error(), failure.Error()),
+		"got %v, want the error %q", err, failure)
 
 	_, err = os.Stat(filepath.Join(cache, digestOf(t, tinyModel), "model.safetensors"))
 	assert.NoError(t, err)

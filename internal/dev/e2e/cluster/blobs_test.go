@@ -1,14 +1,12 @@
 package cluster
 
 import (
-	"context"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -16,7 +14,6 @@ import (
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
-	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/testutil"
 )
 
@@ -146,63 +143,13 @@ func TestLargeStatesSurviveLeaders(t *testing.T) {
 	c.finish(prompt, job, "a", "b", "c")
 }
 
-// A queue with blob states survives a restart, and only the blobs of the results remain.
-func TestQueueOfLargeStates(t *testing.T) {
-	prompt, alone := reference(t, settings())
-	out := t.TempDir()
-	start := func(addr string) *cluster {
-		t.Helper()
-		return startCoordinatorWith(t, job.Settings{}, 1, out, addr, func(c *coordinator.Config) {
-			c.Queue = true
-			statesAsBlobs(c)
-		})
-	}
-
-	c := start("")
+func TestOnlyTheBlobOfTheResultRemains(t *testing.T) {
+	c := startCoordinatorWith(t, settings(), 1, t.TempDir(), "", func(cfg *coordinator.Config) {
+		coordinatorStays(cfg)
+		statesAsBlobs(cfg)
+	})
 	c.startWorker("a", nil)
-	endless := settings()
-	endless.Epochs = 10000
-	c.submit("first", settings())
-	c.submit("endless", endless)
-	c.submit("last", settings())
-	c.await("first", "finished")
-	for c.await("endless", "running").Step < 3 {
-		time.Sleep(10 * time.Millisecond)
-	}
 
-	c.stop()
-	o := <-c.result
-	require.NoError(t, o.err, "stopped")
-	next := start(c.addr)
-	before := next.await("endless", "running").Step
-	for next.await("endless", "running").Step < before+2 {
-		time.Sleep(10 * time.Millisecond)
-	}
-
-	_, err := next.jobs().Cancel(context.Background(), &coordpb.CancelJob{Job: "endless"})
-	require.NoError(t, err)
-	for _, name := range []string{"first", "last"} {
-		got := next.await(name, "finished")
-		assert.Equal(t, alone.StateDigest, got.StateDigest, name)
-
-		path := filepath.Join(out, name, "adapter.safetensors")
-		awaitRecorded(t, filepath.Join(out, name))
-		assert.Equalf(t, prompt, readFile(t, path), "%s has another prompt than alone", name)
-	}
-
-	kept := next.await("endless", "cancelled")
-	_, err = next.jobs().Resume(t.Context(), &coordpb.ResumeJob{Job: "endless"})
-	require.NoError(t, err)
-	testutil.Eventually(t, "another step", func() bool { return next.await("endless", "running").Step > kept.Step })
-	kept, err = next.jobs().Cancel(t.Context(), &coordpb.CancelJob{Job: "endless"})
-	require.NoError(t, err)
-
-	// An upload that was in flight is retained until the next generation starts.
-	next.submit("after", settings())
-	next.await("after", "finished")
-	want := []string{alone.StateDigest, kept.StateDigest}
-	slices.Sort(want)
-	testutil.Eventually(t, "blob garbage collection", func() bool { return slices.Equal(blobsOf(t, out), want) })
-	next.stop()
-	<-next.result
+	want := []string{c.await(coordpb.StatusFinished).StateDigest}
+	testutil.Eventually(t, "blob garbage collection", func() bool { return slices.Equal(blobsOf(t, c.out), want) })
 }

@@ -19,7 +19,13 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/status"
+
 	"github.com/dptune/dpt/coordinator"
+	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/coordtest"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
@@ -525,9 +531,42 @@ func awaitFile(t *testing.T, path string) {
 	})
 }
 
-// awaitRecorded waits until a directory has all outputs of a finished job.
-func awaitRecorded(t *testing.T, dir string) {
+// dial connects to a coordinator at addr as a client of its services. The test closes the
+// connection.
+func dial(t *testing.T, addr string) *grpc.ClientConn {
 	t.Helper()
-	awaitFile(t, filepath.Join(dir, "job.json"))
-	testutil.Eventually(t, "the outputs of a finished job in "+dir, func() bool { return readJob(t, dir).Finished })
+	conn, err := grpc.NewClient("passthrough:///"+addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	require.NoError(t, err)
+	return conn
+}
+
+// jobs returns a client of the coordinator's JobService.
+func (c *cluster) jobs() coordpb.JobServiceClient {
+	c.t.Helper()
+	conn := dial(c.t, c.addr)
+	c.t.Cleanup(func() { conn.Close() })
+	return coordpb.NewJobServiceClient(conn)
+}
+
+// retryWhileUnavailable retries a call until a leader responds.
+func retryWhileUnavailable(ask func() error) error {
+	for deadline := time.Now().Add(5 * time.Minute); ; {
+		err := ask()
+		if status.Code(err) != codes.Unavailable || time.Now().After(deadline) {
+			return err
+		}
+		time.Sleep(20 * time.Millisecond)
+	}
+}
+
+// await waits until the job has the wanted status, and returns it.
+func (c *cluster) await(want string) (j *coordpb.Job) {
+	c.t.Helper()
+	jobs := c.jobs()
+	testutil.Eventually(c.t, "the job to be "+want, func() bool {
+		answer, _ := jobs.Status(c.t.Context(), &coordpb.GetStatus{})
+		j = answer.GetJob()
+		return j.GetStatus() == want
+	})
+	return j
 }

@@ -6,13 +6,13 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator"
+	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
@@ -108,20 +108,13 @@ func TestEarlyStop(t *testing.T) {
 		c.finish(prompt, job, "a", "b", "c")
 	})
 
-	t.Run("queue", func(t *testing.T) {
-		c := startQueue(t, 1, t.TempDir(), "")
+	t.Run("status", func(t *testing.T) {
+		c := startCoordinatorWith(t, s, 1, t.TempDir(), "", coordinatorStays)
 		c.startWorker("a", nil)
-		c.submit("early", s)
-		c.submit("whole", settings())
-		j := c.await("early", "finished")
+		j := c.await(coordpb.StatusFinished)
 		assert.Equal(t, job.Step, j.Step)
 		assert.Equal(t, job.Settings.Steps, j.TotalSteps)
-		assert.Equal(t, job.StateDigest, j.StateDigest)
-		assert.Truef(t, strings.HasPrefix(j.Reason, "stopped early at step"), "because %q", j.Reason)
-
-		j = c.await("whole", "finished")
-		assert.Equal(t, j.TotalSteps, j.Step)
-		assert.Empty(t, j.Reason)
+		assert.Contains(t, j.Reason, "stopped early at step")
 	})
 }
 

@@ -27,7 +27,7 @@ func TestWorkerLearnsThatTheJobCannotBeLoaded(t *testing.T) {
 	})
 
 	_, ended := c.startWorker("w", func(cfg *worker.Config) { cfg.Logger = testLogger(t, "w", c.logged) })
-	c.awaitLog("joined the coordinator; waiting for a job")
+	c.awaitLog("joined the coordinator; waiting for its job to start")
 	close(joined)
 
 	var failure *worker.PermanentError

@@ -24,7 +24,6 @@ func TestWorkerOfOtherNumericsIsRefused(t *testing.T) {
 
 	stream, welcome := openSession(t, c.addr)
 	err := stream.Send(&coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Ready{Ready: &coordpb.Ready{
-		JobId:       welcome.GetWelcome().GetJobId(),
 		ModelDigest: welcome.GetWelcome().GetModelDigest(),
 		Engine:      "abacus",
 		Numerics:    "abacus/decimal",

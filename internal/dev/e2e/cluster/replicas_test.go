@@ -365,8 +365,8 @@ func TestCoordinatorAnswersWhileLoading(t *testing.T) {
 	hold, release := holdLoading()
 	c := startCoordinatorWith(t, settings(), 1, t.TempDir(), "", hold)
 	testutil.Eventually(t, "clients see the progress", func() bool {
-		list, _ := c.jobs().List(t.Context(), &coordpb.ListJobs{})
-		return len(list.GetJobs()) == 1 && strings.HasPrefix(list.GetCluster().GetWaiting(), "loading the job: ")
+		answer, _ := c.jobs().Status(t.Context(), &coordpb.GetStatus{})
+		return strings.HasPrefix(answer.GetCluster().GetWaiting(), "loading the job: ")
 	})
 
 	stream, first := openSession(t, c.addr)

@@ -33,7 +33,7 @@ import (
 // watch collects a coordinator's updates until the stream ends, and passes each to seen.
 func (c *cluster) watch(m *coordpb.WatchJob, seen func(*coordpb.JobUpdate)) (all *coordpb.JobUpdate, err error) {
 	c.t.Helper()
-	var stream coordpb.Jobs_WatchClient
+	var stream coordpb.JobService_WatchClient
 	var u *coordpb.JobUpdate
 	err = retryWhileUnavailable(func() (err error) {
 		stream, err = c.jobs().Watch(context.Background(), m)
@@ -186,18 +186,13 @@ func mustJSON(t *testing.T, v any) string {
 	return string(data)
 }
 
-// Watchers can follow queued, running and canceled jobs, and get an error for unknown ones.
-func TestWatchersOfAQueue(t *testing.T) {
-	c := startQueue(t, 1, t.TempDir(), "")
-	long := settings()
-	long.Epochs = 100_000
-	c.submit("first", settings())
-	c.submit("long", long)
-	c.submit("waits", settings())
-	_, err := c.watch(&coordpb.WatchJob{Job: "other"}, nil)
-	assert.Equalf(t, codes.NotFound, status.Code(err), "watch an unknown job: %v", err)
-
-	jobs := c.jobs()
+func TestManyWatchers(t *testing.T) {
+	s := settings()
+	s.Epochs = 4
+	c := startCoordinatorWith(t, s, 1, t.TempDir(), "", coordinatorStays)
+	c.await(coordpb.StatusRunning)
+	_, err := c.readJobFile("job.json", 0)
+	assert.Error(t, err, "a file of a job that has no result yet")
 
 	// Each concurrent watcher sees the whole job.
 	const watchers, most = 50, 50 << 20
@@ -208,7 +203,7 @@ func TestWatchersOfAQueue(t *testing.T) {
 	for range watchers {
 		watching.Go(func() {
 			look := sync.OnceFunc(looking.Done)
-			all, err := c.watch(&coordpb.WatchJob{Job: "first"}, func(*coordpb.JobUpdate) { look() })
+			all, err := c.watch(&coordpb.WatchJob{}, func(*coordpb.JobUpdate) { look() })
 			look()
 			if assert.NoError(t, err) {
 				assert.Equal(t, "finished", all.Job.GetStatus())
@@ -223,53 +218,26 @@ func TestWatchersOfAQueue(t *testing.T) {
 
 	c.startWorker("a", nil)
 	watching.Wait()
-	c.checkFiles("first")
+	c.checkFiles()
 
-	cancelled := false // Earlier updates may still arrive.
-	all, err := c.watch(&coordpb.WatchJob{Job: "long", AfterStep: 5, IntervalMs: 50}, func(u *coordpb.JobUpdate) {
-		if u.Job.GetStatus() == "running" && u.Job.Step > 20 && !cancelled {
-			cancelled = true
-			_, err := c.readJobFile("waits", "job.json", 0)
-			assert.Equalf(t, codes.Aborted, status.Code(err), "a file of a job that has not started: %v", err)
+	all, err := c.watch(&coordpb.WatchJob{AfterStep: 5}, nil)
+	require.NoError(t, err)
+	assert.Equal(t, int64(6), all.Steps[0].Step, "the first step after 5")
 
-			for _, name := range []string{"waits", "long"} {
-				// The second watch starts after the job has ended.
-				_, _ = jobs.Cancel(context.Background(), &coordpb.CancelJob{Job: name})
-			}
-		}
-	})
-	require.NoError(t, err, "watch a job that is cancelled")
-	assert.Equal(t, "cancelled", all.Job.GetStatus(), "watch a job that is cancelled")
-	assert.Equal(t, int64(6), all.Steps[0].Step, "watch a job that is cancelled")
-
-	all, err = c.watch(&coordpb.WatchJob{Job: "waits"}, nil)
-	require.NoError(t, err, "watch a job that never ran")
-	assert.Equal(t, "cancelled", all.Job.GetStatus(), "watch a job that never ran")
-	assert.Empty(t, all.Steps, "watch a job that never ran")
-
-	part, err := jobs.Steps(context.Background(), &coordpb.ListSteps{Job: "long", After: 2, Through: 12, Points: 5})
+	part, err := c.jobs().Steps(t.Context(), &coordpb.ListSteps{After: 2, Through: 12, Points: 5})
 	n := len(part.GetSteps())
 	require.NoError(t, err, "steps 3 to 12 on 5 points")
 	require.GreaterOrEqual(t, n, 3, "steps 3 to 12 on 5 points")
 	require.LessOrEqual(t, n, 5, "steps 3 to 12 on 5 points")
 	assert.Equal(t, int64(3), part.Steps[0].Step, "steps 3 to 12 on 5 points")
 	assert.Equal(t, int64(12), part.Steps[n-1].Step, "steps 3 to 12 on 5 points")
-
-	entries, err := filepath.Glob(filepath.Join(c.out, "waits"))
-	require.NoError(t, err)
-	assert.Empty(t, entries)
-
-	c.stop()
-	o := <-c.result
-	assert.NoError(t, o.err)
 }
 
 // checkFiles downloads the files of an ended job and compares them with the coordinator's.
-func (c *cluster) checkFiles(name string) {
+func (c *cluster) checkFiles() {
 	c.t.Helper()
 	jobs := c.jobs()
-	dir := filepath.Join(c.out, name)
-	stream, err := jobs.Files(context.Background(), &coordpb.ListFiles{Job: name})
+	stream, err := jobs.Files(context.Background(), &coordpb.ListFiles{})
 	seen := map[string]bool{}
 
 	for err == nil {
@@ -279,14 +247,14 @@ func (c *cluster) checkFiles(name string) {
 			break
 		}
 		seen[f.Path] = true
-		want := readFile(c.t, dir, filepath.FromSlash(f.Path))
+		want := readFile(c.t, c.out, filepath.FromSlash(f.Path))
 		sum := sha256.Sum256(want)
 		if assert.Equal(c.t, int64(len(want)), f.Size, f.Path) {
 			assert.Equal(c.t, sum[:], f.Sha256, f.Path)
 		}
 
 		offset := f.Size / 2
-		got, err := c.readJobFile(name, f.Path, offset)
+		got, err := c.readJobFile(f.Path, offset)
 		if assert.NoErrorf(c.t, err, "from byte %d", offset) {
 			assert.Emptyf(c.t, cmp.Diff(want[offset:], got, cmpopts.EquateEmpty()), "from byte %d", offset)
 		}
@@ -297,14 +265,14 @@ func (c *cluster) checkFiles(name string) {
 	for _, want := range []string{"adapter.safetensors", "adapter/adapter_config.json", "metrics.jsonl", "job.json"} {
 		assert.Truef(c.t, seen[want], "found files %v, want %s among them", seen, want)
 	}
-	for _, path := range []string{"other", "../first/job.json", "/etc/passwd", "adapter", ""} {
-		_, err := c.readJobFile(name, path, 0)
+	for _, path := range []string{"other", "../job.json", "state/format", "/etc/passwd", "adapter", ""} {
+		_, err := c.readJobFile(path, 0)
 		assert.Equalf(c.t, codes.NotFound, status.Code(err), "read %q: %v", path, err)
 	}
 }
 
-func (c *cluster) readJobFile(job, path string, offset int64) (data []byte, err error) {
-	m := &coordpb.ReadJobFile{Job: job, Path: path, Offset: offset}
+func (c *cluster) readJobFile(path string, offset int64) (data []byte, err error) {
+	m := &coordpb.ReadJobFile{Path: path, Offset: offset}
 	stream, err := c.jobs().ReadFile(context.Background(), m)
 	for err == nil {
 		var piece *coordpb.FileChunk
@@ -338,7 +306,7 @@ func TestEveryReplicaShowsTheJob(t *testing.T) {
 	c.change = func(cfg *coordinator.Config) {
 		id := cfg.Replication.ID
 		cfg.Connected = func(conn grpc.ClientConnInterface) {
-			jobs := coordpb.NewJobsClient(conn)
+			jobs := coordpb.NewJobServiceClient(conn)
 			watching.Go(func() {
 				var step int64
 				var job *coordpb.Job
@@ -406,12 +374,12 @@ func TestProgressBetweenCommits(t *testing.T) {
 			return
 		}
 		defer markSeen()
-		list, err := c.jobs().List(t.Context(), &coordpb.ListJobs{})
+		answer, err := c.jobs().Status(t.Context(), &coordpb.GetStatus{})
 		if !assert.NoError(t, err) {
 			return
 		}
 
-		j := list.Jobs[0]
+		j := answer.Job
 		assert.Zero(t, j.Step, "no step is committed yet")
 		assert.Equal(t, int64(3), j.Last.GetStep())
 		assert.Positive(t, j.Last.GetLoss())

@@ -54,8 +54,10 @@ func TestFirstResponseHasHeartbeatSettings(t *testing.T) {
 	assert.Equalf(t, int64(1000), w.GetHeartbeatIntervalMs(), "first answer %v", m)
 	assert.Equalf(t, int64(5000), w.GetHeartbeatTimeoutMs(), "first answer %v", m)
 
-	queue := startQueue(t, 1, t.TempDir(), "")
-	_, m = openSession(t, queue.addr)
+	hold, release := holdLoading()
+	defer release()
+	loading := startCoordinatorWith(t, settings(), 1, t.TempDir(), "", hold)
+	_, m = openSession(t, loading.addr)
 	i := m.GetIdle()
 	assert.Equalf(t, int64(1000), i.GetHeartbeatIntervalMs(), "first answer %v", m)
 	assert.Equalf(t, int64(5000), i.GetHeartbeatTimeoutMs(), "first answer %v", m)

@@ -25,7 +25,7 @@ import (
 	"github.com/dptune/dpt/worker/train"
 )
 
-func TestTrainSubmitAndPredict(t *testing.T) {
+func TestTrainFetchAndPredict(t *testing.T) {
 	dir := t.TempDir()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
@@ -35,9 +35,13 @@ func TestTrainSubmitAndPredict(t *testing.T) {
 	defer running.Wait()
 	ctx, stop := context.WithCancelCause(context.Background())
 	defer stop(nil)
+
+	request := resolver.Request{Task: "cb", PromptLength: 4, BatchSize: 2, Steps: 2, MaxSourceLength: 16}
+	resolved, err := resolver.Load(ctx, request, nil)
+	require.NoError(t, err)
 	running.Go(func() {
-		queue := coordinator.Config{Queue: true, Listener: listener, Out: dir}
-		_, err := launch.Run(ctx, launch.Config{Config: queue, Secret: secret})
+		cfg := coordinator.Config{Settings: resolved, Stay: true, Listener: listener, Out: filepath.Join(dir, "run")}
+		_, err := launch.Run(ctx, launch.Config{Config: cfg, Secret: secret})
 		stop(err)
 	})
 
@@ -45,15 +49,9 @@ func TestTrainSubmitAndPredict(t *testing.T) {
 		Addrs: []string{listener.Addr().String()}, Secret: secret, RetryTimeout: client.RetryForever,
 	})
 	require.NoError(t, err)
-	request := resolver.Request{Task: "cb", PromptLength: 4, BatchSize: 2, Steps: 2, MaxSourceLength: 16}
-	resolved, err := resolver.Load(ctx, request, nil)
+	j, err := c.Watch(ctx, &coordpb.WatchJob{}, nil)
 	require.NoError(t, err)
-	_, err = c.Submit(ctx, "cb-1", resolved)
-	require.NoError(t, err)
-
-	j, err := c.Watch(ctx, &coordpb.WatchJob{Job: "cb-1"}, nil)
-	require.NoError(t, err)
-	_, err = c.Fetch(ctx, j.Id, filepath.Join(dir, "download"), nil)
+	_, err = c.Fetch(ctx, filepath.Join(dir, "download"), nil)
 	require.NoError(t, err)
 
 	// Training directly, with a different number of workers, gives the same state.

@@ -340,3 +340,9 @@ func (c *chaos) worker() *victim {
 	c.turn++
 	return c.workers[c.turn%len(c.workers)]
 }
+
+// recorded reports whether a directory has all outputs of a finished job.
+func recorded(dir string) bool {
+	data, err := os.ReadFile(filepath.Join(dir, "job.json"))
+	return err == nil && bytes.Contains(data, []byte(`"finished": true`))
+}

@@ -51,7 +51,7 @@ func TestWorkerGivesUp(t *testing.T) {
 
 func TestWaitGivesUp(t *testing.T) {
 	t.Parallel()
-	start(t, "dpt", "wait", "--coord", "127.0.0.1:1", "--wait-timeout", "200ms", "job").mustEnd(1)
+	start(t, "dpt", "wait", "--coord", "127.0.0.1:1", "--wait-timeout", "200ms").mustEnd(1)
 }
 
 func TestCrashAsksForARestart(t *testing.T) {
@@ -62,7 +62,7 @@ func TestCrashAsksForARestart(t *testing.T) {
 	assert.NotContains(t, []int{0, 2, 3}, coord.wait())
 }
 
-func TestWaitWithoutAJobNameWaitsForTheCoordinator(t *testing.T) {
+func TestWaitWaitsForTheCoordinator(t *testing.T) {
 	t.Parallel()
 	wait := start(t, "dpt", "wait", "--coord", "127.0.0.1:1", "--insecure")
 	testutil.Eventually(t, "dpt wait retries", func() bool {

@@ -96,7 +96,7 @@ func TestGPUCrashInCublasLt(t *testing.T) {
 	assert.NotContains(t, p.stderr.String(), "retrying")
 }
 
-// A server and the worker of a queue otherwise outlive their errors, and would look healthy.
+// A server and a worker with --stay otherwise outlive their errors, and would look healthy.
 func TestGPULostContext(t *testing.T) {
 	trigger := filepath.Join(t.TempDir(), "lost")
 	emulated.Use(t, emulated.Setting{Name: emulated.Lost, Value: trigger})
@@ -104,8 +104,13 @@ func TestGPULostContext(t *testing.T) {
 	start(t, "dpt-coord", smallJob(run, "--local", "--steps", "1")...).mustEnd(0)
 
 	server := start(t, "dpt", "serve", run, "--gpu", "0", "--listen", "127.0.0.1:0")
-	queue := workerAddrOf(t, start(t, "dpt-coord", "--queue", "--listen", "127.0.0.1:0", "--out", t.TempDir()))
-	worker := start(t, "dpt-worker", "--coord", queue, "--gpu", "0")
+	addr := testutil.FreeAddr(t)
+	worker := start(t, "dpt-worker", "--coord", addr, "--gpu", "0", "--stay")
+	startJob := func() *process {
+		return start(t, "dpt-coord", smallJob(t.TempDir(), "--steps", "1", "--listen", addr)...)
+	}
+	startJob().mustEnd(0)
+
 	var url string
 	testutil.Eventually(t, "the server", func() bool {
 		url = regexp.MustCompile(`http://[\d.:]+`).FindString(server.stderr.String())
@@ -120,7 +125,7 @@ func TestGPULostContext(t *testing.T) {
 	require.Equal(t, http.StatusInternalServerError, response.StatusCode)
 	server.mustEnd(4)
 
-	start(t, "dpt", "submit", "--coord", queue, "--name", "job", "--steps", "1").mustEnd(0)
+	startJob()
 	worker.mustEnd(4)
 	assert.Contains(t, worker.stderr.String(), "CUDA error 719")
 }

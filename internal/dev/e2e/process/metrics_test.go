@@ -62,7 +62,7 @@ func allLines[T any](t *testing.T, path ...string) (list []T) {
 }
 
 // expectOnDashboard checks values on the dashboard page and in its chart data.
-func expectOnDashboard(t *testing.T, addr, key, job string, page map[string]float64, steps []outputs.StepLine) {
+func expectOnDashboard(t *testing.T, addr, key string, page map[string]float64, steps []outputs.StepLine) {
 	t.Helper()
 	jar, _ := cookiejar.New(nil) // It cannot fail.
 	browser := http.Client{Jar: jar}
@@ -77,7 +77,7 @@ func expectOnDashboard(t *testing.T, addr, key, job string, page map[string]floa
 		return string(text)
 	}
 
-	text := fetch("/?job=" + job + "&" + key)
+	text := fetch("/?" + key)
 	for id, want := range page {
 		_, after, _ := strings.Cut(text, `id="`+id+`" value="`)
 		value, _, _ := strings.Cut(after, `"`)
@@ -90,7 +90,7 @@ func expectOnDashboard(t *testing.T, addr, key, job string, page map[string]floa
 		Step                   []int64
 		Loss, LR, Norm, Tokens []float64
 	}
-	require.NoError(t, json.Unmarshal([]byte(fetch("/steps?job="+job)), &charts))
+	require.NoError(t, json.Unmarshal([]byte(fetch("/steps")), &charts))
 	require.Lenf(t, charts.Step, len(steps), "the dashboard draws %d steps", len(charts.Step))
 
 	for i, l := range steps {
@@ -148,24 +148,21 @@ func expectInTensorBoard(t *testing.T, out string, steps []outputs.StepLine, eva
 func TestMetrics(t *testing.T) {
 	t.Parallel()
 	out := t.TempDir()
-	c := start(t, "dpt-coord", "--serve", "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--out", out)
+	c := start(t, "dpt-coord", smallJob(out, "--stay", "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0",
+		"--steps", "7", "--eval-every", "3", "--eval-split", "train")...)
 	coord := httpAddrOf(t, c)
 	addr := workerAddrOf(t, c)
-	w := httpAddrOf(t, start(t, "dpt-worker", "--coord", addr, "--http", "127.0.0.1:0"))
-	job := smallJob("")
-	job = job[:len(job)-4] // Drop --eval-every and --out.
-	start(t, "dpt", append([]string{"submit", "--coord", addr, "--name", "run", "--steps", "7",
-		"--eval-every", "3", "--eval-split", "train"}, job...)...).mustEnd(0)
+	w := httpAddrOf(t, start(t, "dpt-worker", "--coord", addr, "--stay", "--http", "127.0.0.1:0"))
 
-	const finished = `dpt_jobs{status="finished"}`
+	const finished = `dpt_job_status{status="finished"}`
 	samples := scrape(t, coord)
 	for ; samples[finished] == 0; samples = scrape(t, coord) {
 		time.Sleep(20 * time.Millisecond)
 	}
-	require.Truef(t, c.stderr.Await(`msg="job finished"`), "the job did not exit: %s", c.stderr.String())
+	require.Truef(t, c.stdout.Await("Done: step 7"), "the job has no summary: %s", c.stderr.String())
 
-	lines := allLines[outputs.StepLine](t, out, "run", "metrics.jsonl")
-	evals := allLines[outputs.EvalLine](t, out, "run", "eval.jsonl")
+	lines := allLines[outputs.StepLine](t, out, "metrics.jsonl")
+	evals := allLines[outputs.EvalLine](t, out, "eval.jsonl")
 	step := lines[len(lines)-1]
 	eval := evals[len(evals)-1]
 	samples = scrape(t, coord)
@@ -192,7 +189,7 @@ func TestMetrics(t *testing.T) {
 	}
 
 	key := regexp.MustCompile(`key=\w+`).FindString(c.stderr.String())
-	expectOnDashboard(t, coord, key, "run", map[string]float64{
+	expectOnDashboard(t, coord, key, map[string]float64{
 		"step":        7,
 		"last-loss":   step.Loss,
 		"last-lr":     step.LR,
@@ -201,15 +198,15 @@ func TestMetrics(t *testing.T) {
 		"best-score":  samples["dpt_job_best_score"],
 	}, lines)
 
-	expectInTensorBoard(t, filepath.Join(out, "run"), lines, evals)
+	expectInTensorBoard(t, out, lines, evals)
 	samples = scrape(t, w)
 	assert.Equal(t, 7.0, samples["dpt_worker_step"])
 	assert.Equal(t, 7.0, samples["dpt_worker_step_duration_seconds_count"])
 
-	for _, addr := range []string{coord, w} {
-		r, err := http.Get(addr + "/readyz")
+	for _, url := range []string{coord + "/readyz", w + "/healthz"} {
+		r, err := http.Get(url)
 		require.NoError(t, err)
 		r.Body.Close()
-		assert.Equalf(t, http.StatusOK, r.StatusCode, "%s is not ready: %s", addr, r.Status)
+		assert.Equalf(t, http.StatusOK, r.StatusCode, "%s: %s", url, r.Status)
 	}
 }

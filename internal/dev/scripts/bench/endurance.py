@@ -171,17 +171,17 @@ def run_disturbed(processes, job):
     coord = "--coord=" + ",".join(f"127.0.0.1:{17270 + i}" for i in range(len(REPLICAS)))
     peers = "--peers=" + ",".join(f"{name}=127.0.0.1:{17280 + i}" for i, name in enumerate(REPLICAS))
     for i, name in enumerate(REPLICAS):
-        processes.start(name, "dpt-coord", "--queue", "--insecure", "--workers=2", f"--id={name}", peers,
+        processes.start(name, "dpt-coord", "--stay", "--insecure", "--nodes=2", f"--id={name}", peers,
                         f"--listen=127.0.0.1:{17270 + i}", f"--http=127.0.0.1:{17290 + i}",
-                        f"--out={name}/out", f"--state-dir={name}/state", f"--data-root={processes.work}")
+                        f"--out={name}/out", f"--state-dir={name}/state", *job)
     for name in WORKERS:
         processes.start(name, "dpt-worker", "--insecure", "--cpu", "--threads=1", coord)
     while not find_victim("leader"):
         processes.check(REPLICAS[0])
         time.sleep(1)
-    client = processes.start("client", "dpt", "submit", "--insecure", "--wait", "--name=job", coord, *job)
+    client = processes.start("client", "dpt", "wait", "--insecure", coord)
 
-    outs = [processes.work / name / "out/job" for name in REPLICAS]
+    outs = [processes.work / name / "out" for name in REPLICAS]
     roles = itertools.cycle(VICTIMS)
     role = next(roles)
     samples = []
@@ -202,7 +202,7 @@ def run_disturbed(processes, job):
             role = next(roles)
     processes.check("client")
 
-    subprocess.run([processes.programs / "dpt", "fetch", "--insecure", coord, "--out=fetched", "job"],
+    subprocess.run([processes.programs / "dpt", "fetch", "--insecure", coord, "--out=fetched"],
                    cwd=processes.work, check=True)
     fetched = next((processes.work / "fetched").rglob("job.json")).parent
     return summarize(fetched) | {"kills": kills, "samples": samples}

@@ -113,21 +113,19 @@ class Cluster(endurance.Processes):
     def start_worker(self, coord):
         self.start("worker", "dpt-worker", "--insecure", "--cpu", "--threads=1", coord)
 
-    def start_standalone(self, *flags):
+    def start_alone(self, *flags):
         address = free_address()
         self.start_coordinator("alone", address, *self.job, *flags)
         self.start_worker(f"--coord={address}")
 
-    def start_queue(self):
+    def start_replicas(self):
         addresses = [free_address() for _ in REPLICAS]
         peers = "--peers=" + ",".join(f"{name}={free_address()}" for name in REPLICAS)
         for name, address in zip(REPLICAS, addresses):
-            self.start_coordinator(name, address, "--queue", f"--id={name}", peers, f"--data-root={self.work.parent}")
+            self.start_coordinator(name, address, f"--id={name}", peers, *self.job, *SHORT_STEPS)
         coord = "--coord=" + ",".join(addresses)
         self.start_worker(coord)
-        self.wait_until(self.leader)
-        self.start("client", "dpt", "submit", "--insecure", "--name=job", coord, *self.job, *SHORT_STEPS)
-        self.wait_until(lambda: all(endurance.last_step(self.work / name / "job") >= 20 for name in REPLICAS))
+        self.wait_until(lambda: all(endurance.last_step(self.work / name) >= 20 for name in REPLICAS))
 
     def leader(self):
         return next((name for name in REPLICAS if metric(self.http[name], "dpt_replica_leader")), None)
@@ -150,7 +148,7 @@ def measure_first_step(cluster):
         record.record_peaks(peaks, cluster.running["alone"])
         return endurance.last_step(out) >= step
 
-    cluster.start_standalone()
+    cluster.start_alone()
     cluster.wait_until(lambda: has_reached(1))
     seconds = cpu_seconds(cluster.running["alone"])
     cluster.wait_until(lambda: has_reached(20))
@@ -166,14 +164,14 @@ def measure_start(cluster):
 
 
 def measure_follower(cluster):
-    cluster.start_queue()
+    cluster.start_replicas()
     follower = next(name for name in REPLICAS if name != cluster.leader())
     return {"follower, CPU ms per step": cluster.milliseconds_per_step(follower, 96)}
 
 
 def measure_catch_up(cluster):
     metrics = cluster.work / "alone/metrics.jsonl"
-    cluster.start_standalone(*SHORT_STEPS)
+    cluster.start_alone(*SHORT_STEPS)
     cluster.wait_until(lambda: cluster.step("alone") >= 16)
     usual = cluster.milliseconds_per_step("alone", 128)
 
@@ -188,14 +186,14 @@ def measure_catch_up(cluster):
 
 def measure_pause(cluster, restarts=20):
     """Kills the leader ten times, and then restarts the replicas in turn, each once all are ready."""
-    cluster.start_queue()
+    cluster.start_replicas()
     step = 0
     stepped_at = time.monotonic()
     longest = 0
 
     def has_recovered(since):
         nonlocal step, stepped_at, longest
-        latest = max(endurance.last_step(cluster.work / name / "job") for name in REPLICAS)
+        latest = max(endurance.last_step(cluster.work / name) for name in REPLICAS)
         longest = max(longest, time.monotonic() - stepped_at)
         if latest > step:
             step = latest

@@ -54,7 +54,7 @@ def read_lines(path):
 def measure(data, train):
     with contextlib.ExitStack() as stack:
         work = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        out = work / "out/record-1"
+        out = work / "out"
 
         def start(program, *args, prefix=()):
             process = stack.enter_context(psutil.Popen([*prefix, ROOT / "bin" / program, *args], stdout=sys.stderr))
@@ -62,25 +62,24 @@ def measure(data, train):
             return process
 
         def start_worker(name):
-            return start("dpt-worker", f"--coord={ADDRESS}", f"--cache={work / name}", "--threads=1", prefix=HIDE_MODEL)
+            return start("dpt-worker", f"--coord={ADDRESS}", f"--cache={work / name}", "--threads=1", "--stay",
+                         prefix=HIDE_MODEL)
 
         (work / "ReCoRD").mkdir()
         for split, queries in {"train": 100_730, "val": 16 if train else 10_000}.items():
             generate(f"{data}/ReCoRD/{split}.jsonl", work / f"ReCoRD/{split}.jsonl", queries)
-        coordinator = start("dpt-coord", "--queue", "--workers=2", f"--listen={ADDRESS}", f"--out={work}/out")
-        status = [ROOT / "bin/dpt", "status", f"--coord={ADDRESS}"]
-        while coordinator.poll() is None and subprocess.run(status, capture_output=True).returncode:
-            time.sleep(1)
-        manifest = (ROOT / "deploy/record/common/submit.yaml").read_text()
-        shipped = re.findall(r"- (--(?!coord|data)\S+)", manifest)
-        submit = start("dpt", "submit", *shipped, "--recipe=paper", "--batch-size=32", "--micro-batch=2",
-                       "--max-target-length=32", "--steps=3", f"--coord={ADDRESS}", f"--data={work}")
+        manifest = (ROOT / "deploy/record/coordinator.yaml").read_text()
+        shipped = re.findall(r"- (--(?!data)\S+)", manifest)
+        coordinator = start("dpt-coord", *shipped, "--recipe=paper", "--batch-size=32", "--micro-batch=2",
+                            "--max-target-length=32", "--steps=3", f"--data={work}",
+                            "--stay", "--nodes=2", f"--listen={ADDRESS}", f"--out={out}")
+        client = start("dpt", "wait", f"--coord={ADDRESS}")
         processes = {"coordinator": coordinator}
         if train:
             processes |= {name: start_worker(name) for name in ("a", "b")}
         peaks = {name: {} for name in processes}
         killed = False
-        while submit.poll() is None and (train or not (out / "job.json").exists()):
+        while client.poll() is None and (train or not (out / "job.json").exists()):
             time.sleep(0.2)
             for name, process in processes.items():
                 if process.poll() is not None:
@@ -90,7 +89,7 @@ def measure(data, train):
                 time.sleep(20)  # The second step is now in progress.
                 processes["b"].kill()
                 processes["b"], killed = start_worker("b"), True
-        if submit.poll():
+        if client.poll():
             raise SystemExit("the job failed")
         job = json.loads((out / "job.json").read_text())
         return {

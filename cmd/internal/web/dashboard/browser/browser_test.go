@@ -2,7 +2,6 @@ package browser
 
 import (
 	"fmt"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -29,22 +28,18 @@ const (
 // demo holds the flags of a short job on the embedded model.
 var demo = strings.Fields("--task cb --prompt-length 20 --steps 60 --eval-every 10 --max-target-length 8")
 
-// shows returns an expression that checks the displayed job and status.
-func shows(job, status string) string {
-	return fmt.Sprintf("document.querySelector('h1').textContent === %q", job+" "+status)
+// shows returns an expression that checks the displayed status.
+func shows(status string) string {
+	return fmt.Sprintf("document.querySelector('h1 .pill')?.textContent === %q", status)
 }
 
-// TestDashboard watches a queue from a follower while workers and the leader crash. It waits only
-// for stable conditions, so it does not depend on the machine's speed.
-func TestDashboard(t *testing.T) {
-	c := startCluster(t, "red", "green", hostile)
+// The tests of this file wait only for stable conditions, so they do not depend on the machine's speed.
+
+// The page that a follower serves of a finished job matches its output files.
+func TestPageMatchesTheFiles(t *testing.T) {
+	c := startCluster(t, 3, append(demo, "--steps", "30", "--eval-every", "15")...)
 	leader := c.leader(t)
-	from := ""
-	for id := range c.replicas {
-		if id != leader {
-			from = id
-		}
-	}
+	from := c.follower(leader)
 
 	b := open(t, c.pages[from])
 	broken := open(t, fault(dropSteps).inject(t, c.pages[from]))
@@ -52,33 +47,44 @@ func TestDashboard(t *testing.T) {
 		tab.await("document.querySelector('#live.on')")
 	}
 
-	// A finished job's page matches its output files.
-	c.submit(t, "first", append(demo, "--steps", "30", "--eval-every", "15")...)
-	b.await(shows("first", "finished") + " && window.charts.loss?.data[0].at(-1) === 30")
-	first := recordOf(t, filepath.Join(c.outs[leader], "first"))
+	c.startWorkers(t, "red", "green", "blue")
+	b.await(shows("finished") + " && window.charts.loss?.data[0].at(-1) === 30")
+	await(t, "the leader's outputs", func() bool { return strings.Contains(c.replicas[leader].log.String(), "Done: ") })
+	first := recordOf(t, c.outs[leader])
 	for _, problem := range first.problems(b) {
 		assert.Fail(t, problem)
 	}
-	b.await(hostileText)
-	assert.False(t, eval[bool](b, "!!"+hostileElement), "the hostile name has become an element")
 
 	// The checks detect injected faults.
 	expect := func(fault, want string, problems []string) {
 		t.Helper()
 		assert.Containsf(t, strings.Join(problems, "\n"), want, "%s: the test finds", fault)
 	}
-	broken.await(shows("first", "finished"))
+	broken.await(shows("finished"))
 	expect("a lost event", "the chart loss draws", first.problems(broken))
-	broken.do(chromedp.Navigate(replace("tokens/s", "tokens/min").inject(t, c.pages[from]) + "?job=first"))
+	broken.do(chromedp.Navigate(replace("tokens/s", "tokens/min").inject(t, c.pages[from])))
 	broken.await("window.charts.loss")
 	expect("a wrong unit", "Speed is", first.problems(broken))
-	broken.do(chromedp.Navigate(replace("&lt;img", "<img").inject(t, c.pages[from]) + "?job=first"))
+	b.mustBeQuiet()
+}
+
+// TestDashboard watches a job from a follower while workers and the leader crash.
+func TestDashboard(t *testing.T) {
+	c := startCluster(t, 3, append(demo, "--steps", "100000", "--eval-every", "-1")...)
+	leader := c.leader(t)
+	from := c.follower(leader)
+	b := open(t, c.pages[from])
+	c.startWorkers(t, "red", "green", hostile)
+
+	b.await(hostileText)
+	assert.False(t, eval[bool](b, "!!"+hostileElement), "the hostile name has become an element")
+
+	// That check detects an injected fault.
+	broken := open(t, replace("&lt;img", "<img").inject(t, c.pages[from]))
 	broken.await(hostileElement)
 
-	// The page switches to the next job and updates its charts.
-	c.submit(t, "long", append(demo, "--steps", "100000", "--eval-every", "-1")...)
-	c.submit(t, "last", demo...)
-	b.await(shows("long", "running") + " && " + step + " > 2 && window.charts.loss")
+	// The page updates its charts.
+	b.await(shows("running") + " && " + step + " > 2 && window.charts.loss")
 	before := eval[float64](b, picture)
 	b.await(fmt.Sprintf("%s !== %v", picture, before))
 
@@ -88,7 +94,7 @@ func TestDashboard(t *testing.T) {
 	b.await(green + "?.querySelector('.mark.left')")
 	b.await(`window.labels.has('worker lost')`)
 	assert.Less(t, eval[float64](b, green+".getBoundingClientRect().bottom"), 720.0, "the timeline needs scrolling")
-	c.workers["green"] = c.startWorker(t, "green")
+	c.startWorkers(t, "green")
 	b.await("(" + green + "?.innerHTML.match(/mark (joined|left)/g) ?? []).at(-1) === 'mark joined'")
 
 	// Keyboard shortcuts work, and zooming loads more detail.
@@ -96,7 +102,7 @@ func TestDashboard(t *testing.T) {
 	b.do(chromedp.KeyEvent("l"), chromedp.KeyEvent("+"))
 	b.await(`document.getElementById('log').ariaPressed === 'true'`)
 	b.await(`window.charts.loss.scales.x.min > 0`)
-	b.await(`performance.getEntriesByType('resource').some((e) => e.name.includes('/steps?job='))`)
+	b.await(`performance.getEntriesByType('resource').some((e) => e.name.includes('/steps?'))`)
 	b.do(chromedp.KeyEvent("0"))
 	b.await(`window.charts.loss.scales.x.min === 0`)
 
@@ -121,17 +127,12 @@ func TestDashboard(t *testing.T) {
 	assert.NotRegexp(t, transportError, eval[string](b, "document.body.innerText"))
 	b.snapshot("failover")
 	assert.True(t, eval[bool](b, "window.sameDocument === true"), "the page was loaded again")
-
-	// The page's button cancels a job.
-	const row = `[...document.querySelectorAll('#jobs tr')].find((r) => r.textContent.includes(%q))`
-	last := fmt.Sprintf(row, "last")
-	b.retryUntil(last+"?.querySelector('button')?.click()", last+"?.querySelector('.pill.cancelled')")
 	b.mustBeQuiet()
 }
 
 const transportError = `context canceled|rpc error|transport|dial tcp`
 
-// After a standalone job has ended and its coordinator has exited, every page says only that.
+// After a job has ended and its coordinator has exited, every page says only that.
 func TestEndOfJob(t *testing.T) {
 	addr := freeAddresses(t, 1)[0]
 	coordinator := start(t, "dpt-coord", append(demo, "--steps", "10", "--eval-every", "5",

@@ -2,7 +2,6 @@ package browser
 
 import (
 	"bytes"
-	"errors"
 	"flag"
 	"fmt"
 	"io"
@@ -70,7 +69,7 @@ func (p *process) kill() {
 	_ = p.Wait()
 }
 
-// cluster is three replicas of a coordinator with a queue, and workers.
+// cluster is three replicas of a coordinator that stay after their job, and workers.
 type cluster struct {
 	replicas map[string]*process
 	workers  map[string]*process
@@ -79,7 +78,8 @@ type cluster struct {
 	coord    string            // coord is the value for --coord.
 }
 
-func startCluster(t *testing.T, workers ...string) *cluster {
+// startCluster starts the replicas of a job that waits for the given number of workers.
+func startCluster(t *testing.T, workers int, job ...string) *cluster {
 	t.Helper()
 	c := &cluster{
 		replicas: map[string]*process{},
@@ -98,17 +98,15 @@ func startCluster(t *testing.T, workers ...string) *cluster {
 	c.coord = strings.Join(addrs[len(ids):], ",")
 	for i, id := range ids {
 		c.outs[id] = t.TempDir()
-		c.replicas[id] = start(t, "dpt-coord", "--serve", "--id", id, "--peers", strings.Join(peers, ","),
+		c.replicas[id] = start(t, "dpt-coord", slices.Concat(job, []string{
+			"--stay", "--id", id, "--peers", strings.Join(peers, ","),
 			"--listen", addrs[len(ids)+i], "--http", "127.0.0.1:0", "--out", c.outs[id],
-			"--nodes", fmt.Sprint(len(workers)), "--election-timeout", "10s")
+			"--nodes", fmt.Sprint(workers), "--election-timeout", "10s",
+		})...)
 	}
 
 	for id, p := range c.replicas {
 		c.pages[id] = pageOf(t, p)
-	}
-
-	for _, id := range workers {
-		c.workers[id] = c.startWorker(t, id)
 	}
 	return c
 }
@@ -127,9 +125,19 @@ func pageOf(t *testing.T, p *process) (page string) {
 	return page
 }
 
-func (c *cluster) startWorker(t *testing.T, id string) *process {
+func (c *cluster) startWorkers(t *testing.T, ids ...string) {
 	t.Helper()
-	return start(t, "dpt-worker", "--coord", c.coord, "--id", id, "--threads", "1")
+	for _, id := range ids {
+		c.workers[id] = start(t, "dpt-worker", "--coord", c.coord, "--id", id, "--threads", "1")
+	}
+}
+
+// follower returns the ID of a replica other than the leader.
+func (c *cluster) follower(leader string) string {
+	if leader == "a" {
+		return "b"
+	}
+	return "a"
 }
 
 // freeAddresses returns unused addresses below the ephemeral port range, so that outgoing
@@ -148,20 +156,6 @@ func freeAddresses(t *testing.T, n int) (list []string) {
 	})
 
 	return list
-}
-
-// submit puts a job into the queue.
-func (c *cluster) submit(t *testing.T, name string, flags ...string) {
-	t.Helper()
-	args := append([]string{"submit", "--coord", c.coord, "--name", name}, flags...)
-	await(t, "dpt submit", func() bool {
-		out, err := exec.Command(filepath.Join(*bin, "dpt"), args...).CombinedOutput()
-		if failed, ok := errors.AsType[*exec.ExitError](err); ok && failed.ExitCode() == 1 {
-			return false // Retry during an election.
-		}
-		require.NoErrorf(t, err, "dpt %s: %s", strings.Join(args, " "), out)
-		return true
-	})
 }
 
 // leader is the id of the replica that leads.

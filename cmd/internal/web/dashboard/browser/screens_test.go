@@ -27,19 +27,14 @@ func TestScreens(t *testing.T) {
 		t.Skip("no -screens to write the pictures to")
 	}
 
-	c := startCluster(t, "red", "green", "blue")
-	page := c.pages[c.leader(t)]
-	c.submit(t, "lr-0.1", append(demo, "--lr", "0.1")...)
-	c.submit(t, "lr-0.3", demo...)
-	c.submit(t, "next", append(demo, "--steps", "100000", "--eval-every", "-1")...)
-	b := open(t, page+"&job=lr-0.3")
+	c := startCluster(t, 3, demo...)
+	b := open(t, c.pages[c.leader(t)])
+	c.startWorkers(t, "red", "green", "blue")
 	b.await(step + " > 15")
 	c.workers["green"].kill()
 	b.await(`document.querySelector('.lane[data-worker="green"] .mark.left')`)
-	c.workers["green"] = c.startWorker(t, "green")
+	c.startWorkers(t, "green")
 	b.await(`document.querySelectorAll('.lane[data-worker="green"] .mark.joined').length > 1 && ` + step + " > 45")
-	b.do(chromedp.Navigate(page + "&job=lr-0.3&with=lr-0.1"))
-	b.await(`document.querySelector('#score-legend').textContent.includes('lr-0.1')`)
 	b.screen("dashboard-dark", "dark", 1280, 1100)
 	b.screen("dashboard-light", "light", 1280, 1100)
 	b.screen("dashboard-phone", "dark", 390, 844)

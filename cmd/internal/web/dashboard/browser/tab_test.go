@@ -150,23 +150,6 @@ func (b *tab) await(expression string) {
 	await(b.t, expression, func() bool { return eval[bool](b, "!!("+expression+")") })
 }
 
-// retryUntil repeats an action until an expression is true, because actions fail during elections.
-func (b *tab) retryUntil(action, expression string) {
-	b.t.Helper()
-	const between = 100 // Retry after this many 100 ms polls.
-	looks := 0
-	await(b.t, expression, func() bool {
-		if eval[bool](b, "!!("+expression+")") {
-			return true
-		}
-		if looks%between == 0 {
-			eval[any](b, "void "+action)
-		}
-		looks++
-		return false
-	})
-}
-
 // settle waits two animation frames, so that pending updates are painted.
 func (b *tab) settle() {
 	b.t.Helper()

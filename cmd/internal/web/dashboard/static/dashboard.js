@@ -388,8 +388,8 @@ function listen() {
   source = new EventSource(`/events${location.search}`);
   source.onmessage = (event) => applyMessage(JSON.parse(event.data));
   source.onerror = () => {
-    live(false, state() === 'ended' ? 'ended' : 'reconnecting…'); // A single-job coordinator exits with its job.
-    const pills = document.querySelectorAll(':is(#head, #jobs, #workers) .pill:not(.finished, .failed, .cancelled)');
+    live(false, state() === 'ended' ? 'ended' : 'reconnecting…'); // A coordinator exits with its job.
+    const pills = document.querySelectorAll(':is(#head, #jobs, #workers) .pill:not(.finished, .failed)');
     for (const pill of pills) Object.assign(pill, { className: 'pill', textContent: 'unknown' });
     if (source.readyState !== EventSource.CLOSED) return; // The browser reconnects automatically.
     source = null;
@@ -398,7 +398,7 @@ function listen() {
 }
 document.addEventListener('visibilitychange', listen);
 
-// ---- keyboard, theme, forms
+// ---- keyboard and theme
 
 function setTheme(to) {
   if (to) document.documentElement.dataset.theme = to;
@@ -435,25 +435,6 @@ document.addEventListener('keydown', (event) => {
   if (event.ctrlKey || event.metaKey || event.altKey) return;
   keys[event.key]?.();
 });
-
-document.addEventListener('submit', (event) => {
-  event.preventDefault();
-  const question = event.submitter?.dataset.confirm;
-  if (!question || confirm(question)) send(event.target);
-});
-
-// send submits a form and shows any error. Changes arrive through the event stream.
-async function send(form) {
-  const show = (text) => { $('live').textContent = text; };
-  try {
-    const body = new URLSearchParams(new FormData(form));
-    const response = await fetch(form.action, { method: 'POST', body, redirect: 'manual' });
-    if (response.type !== 'opaqueredirect') throw new Error(await response.text());
-    show('');
-  } catch (error) {
-    show(error.message);
-  }
-}
 
 try { setTheme(localStorage.getItem('theme')); } catch { /* Storage may be disabled. */ }
 listen();

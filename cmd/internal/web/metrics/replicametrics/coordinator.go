@@ -27,7 +27,7 @@ type Coordinator struct {
 
 	mu    sync.Mutex
 	state func() coordinator.ReplicaState // Nil before Opened.
-	spec  *job.Spec                       // The most recently started job.
+	spec  *job.Spec                       // Nil before JobStarted.
 }
 
 var _ prometheus.Collector = (*Coordinator)(nil)
@@ -53,13 +53,12 @@ func NewCoordinator(out string) *Coordinator {
 	g.Add("dpt_generation", "Number of the last generation: a fixed group of workers.")
 	g.Add("dpt_workers", "Workers in the latest generation.")
 	g.Add("dpt_workers_ready", "Workers that have loaded the model (leader only).")
-	g.Add("dpt_jobs", "Known jobs by status.", "status")
-	g.Add("dpt_jobs_blocked", "Queued or running jobs that are blocked (leader only).")
+	g.Add("dpt_job_status", "1 for the job's status, and 0 for the others.", "status")
 	g.Add("dpt_volume_free_bytes", "Free space on the volume of the output directory.")
 	g.Add("dpt_volume_size_bytes", "Size of the volume of the output directory.")
-	g.Add("dpt_job_info", "1; the labels describe the current job.", "job_name", "task", "method", "model")
-	g.Add("dpt_job_step", "Committed steps of the current job.")
-	g.Add("dpt_job_steps", "Total steps of the current job.")
+	g.Add("dpt_job_info", "1; the labels describe the job.", "task", "method", "model")
+	g.Add("dpt_job_step", "Committed steps of the job.")
+	g.Add("dpt_job_steps", "Total steps of the job.")
 	g.Add("dpt_job_loss", "Mean token loss of the last committed step, before its update.")
 	g.Add("dpt_job_learning_rate", "Learning rate of the last committed step.")
 	g.Add("dpt_job_gradient_norm", "Norm of the last committed step's gradient, before clipping.")
@@ -146,7 +145,6 @@ func (c *Coordinator) Collect(to chan<- prometheus.Metric) {
 	}
 
 	if s.Leads {
-		send("dpt_jobs_blocked", float64(s.Blocked))
 		send("dpt_workers_ready", float64(s.Ready))
 		for _, r := range s.Replicas {
 			send("dpt_replica_lag_entries", float64(r.Lag), r.ID)
@@ -154,12 +152,12 @@ func (c *Coordinator) Collect(to chan<- prometheus.Metric) {
 	}
 
 	for _, status := range []coordinator.Status{
-		coordinator.Waiting, coordinator.Running, coordinator.Finished, coordinator.Failed, coordinator.Cancelled,
+		coordinator.Pending, coordinator.Running, coordinator.Finished, coordinator.Failed,
 	} {
-		send("dpt_jobs", float64(s.Jobs[status]), string(status))
+		send("dpt_job_status", metrics.Number(s.Status == status), string(status))
 	}
 
-	if s.Job != "" {
+	if s.TotalSteps > 0 {
 		c.collectJob(send, s)
 	}
 }
@@ -170,7 +168,7 @@ func (c *Coordinator) collectJob(send func(string, float64, ...string), s coordi
 	c.mu.Unlock()
 
 	if spec != nil {
-		send("dpt_job_info", 1, s.Job, spec.Task, spec.MethodLabel(), tiny.NameOf(spec.Model))
+		send("dpt_job_info", 1, spec.Task, spec.MethodLabel(), tiny.NameOf(spec.Model))
 	}
 
 	send("dpt_job_step", float64(s.Step))

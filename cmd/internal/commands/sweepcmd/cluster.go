@@ -1,0 +1,100 @@
+package sweepcmd
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+
+	"google.golang.org/grpc"
+
+	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/coordinator"
+	"github.com/dptune/dpt/coordinator/auth"
+	"github.com/dptune/dpt/coordinator/client"
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/endpoints"
+	"github.com/dptune/dpt/internal/net/dial"
+)
+
+// cluster trains runs on workers with --stay. They see a series of ordinary coordinators that have
+// the same address and credentials.
+type cluster struct {
+	*sweeper
+	secure   *auth.Transport
+	token    *auth.Token // token is nil if the workers have certificates of their own, or none.
+	joinAddr string
+	started  bool // started is set once a run has had its workers.
+}
+
+// openCluster prints the command with which workers join all runs of the sweep.
+func (f *sweeper) openCluster(ctx context.Context, runs []*run) (*cluster, error) {
+	secure, err := f.credentials.OpenCoordinator(ctx, f.logger)
+	if err != nil {
+		return nil, err
+	}
+
+	hasTrained := func(r *run) bool { return r.file != nil && r.file.HasSteps(r.dir) }
+	c := &cluster{
+		sweeper: f, secure: secure, token: f.credentials.Token(), joinAddr: dial.RemoteAddr(ctx, f.listen),
+		started: slices.ContainsFunc(runs, hasTrained),
+	}
+
+	command := cli.Invocation("dpt-worker", "--coord", c.joinAddr, "--stay") + f.credentials.WorkerFlags()
+	if c.token != nil {
+		command += " --token TOKEN" // The user has it, and it must not reach a log.
+	} else if ca := f.credentials.Authority(); ca != nil {
+		c.token = new(ca.DeriveToken("sweep " + f.id))
+		command += " --token " + c.token.Reveal()
+	}
+
+	if f.log.JSON() {
+		f.logger.Info("to add a worker for the whole sweep, run the command", "command", command)
+	} else {
+		fmt.Fprintf(f.stderr, "\nTo add a worker for the whole sweep, run:\n\n    %s\n\n", command)
+	}
+	return c, nil
+}
+
+// train is a trainFunc.
+func (c *cluster) train(ctx context.Context, r *run, cfg coordinator.Config, onUpdate func(*coordpb.JobUpdate)) error {
+	listener, err := cli.Listen("listen", c.listen)
+	if err != nil {
+		return err
+	}
+	defer listener.Close()
+
+	addr := dial.LocalAddr(listener.Addr())
+	if err := c.credentials.Publish(addr, c.joinAddr); err != nil {
+		c.jobLogger.Warn("commands on this machine need TLS flags", "reason", err)
+	}
+	withdraw, err := endpoints.Announce(r.dir, []string{addr}, "", c.joinAddr)
+	if err != nil {
+		return err
+	}
+	defer withdraw()
+
+	// Only the first run waits for all workers, because one that is lost would stall every later run.
+	if !c.started {
+		cfg.Nodes = c.nodes
+	}
+	c.started = true
+
+	cfg.Listener = listener
+	cfg.JoinAddr = c.joinAddr
+	cfg.WorkerAdvice = "start one with the command that the sweep has printed"
+	cfg.Authority = c.credentials.Authority()
+	cfg.PresetToken = c.token
+	cfg.Credentials = c.secure.WithAuthority(cfg.Authority).ServerCredentials("workers")
+	cfg.Roles = c.secure.Policy()
+
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	cfg.Connected = func(conn grpc.ClientConnInterface) {
+		watcher := &client.Watcher{OnUpdate: onUpdate}
+		watching.Go(func() { watcher.Follow(context.WithoutCancel(ctx), coordpb.NewJobServiceClient(conn)) })
+	}
+
+	_, err = coordinator.Run(ctx, cfg)
+	return err
+}

@@ -1,0 +1,183 @@
+package coordinator
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+
+	"github.com/dptune/dpt/coordinator/internal/blobsync"
+	"github.com/dptune/dpt/coordinator/internal/leader"
+	"github.com/dptune/dpt/coordinator/internal/replica"
+	"github.com/dptune/dpt/coordinator/internal/server"
+	"github.com/dptune/dpt/coordinator/internal/statuscache"
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/internal/fault"
+	"github.com/dptune/dpt/internal/net/connlimit"
+)
+
+// Run runs a replica until its job has ended or, with Config.Stay, until ctx is canceled. It closes
+// the listeners.
+//
+// It returns a [*LoadError] if the job cannot be loaded, a [*StoppedError] if ctx is canceled before
+// the job has ended, and a [*FailedError] if the job fails permanently. After any other error,
+// calling Run again resumes from the last committed step.
+func Run(ctx context.Context, cfg Config) (*Result, error) {
+	if cfg.Listener != nil {
+		defer cfg.Listener.Close()
+	}
+	if r := cfg.Replication; r != nil && r.Listener != nil {
+		defer r.Listener.Close()
+	}
+
+	if err := cfg.setDefaults(); err != nil {
+		return nil, err
+	}
+
+	p, err := open(&cfg)
+	if err != nil {
+		return nil, err
+	}
+	err = p.run(ctx)
+
+	// A refused start takes no snapshot, which would delete the older ones of a state that it has not used.
+	closeLog := p.node.Close
+	if _, refused := errors.AsType[*LoadError](err); refused {
+		closeLog = p.node.Stop
+	}
+	if closeErr := start(closeLog).waitForDisk(err); closeErr != nil && err == nil {
+		err = fmt.Errorf("close the raft log in %s: %w", cfg.StateDir, closeErr)
+	}
+	return p.result(ctx, err)
+}
+
+// process holds the components of a running replica.
+type process struct {
+	cfg      *Config
+	previous *outputs.JobFile // previous describes the run that this one may continue, or is nil.
+	node     *replica.Node
+	blobs    *blobsync.Sync
+	server   *server.Server
+	status   statuscache.Cache
+
+	loadState   atomic.Int32            // loadState is a coordpb.LoadState.
+	loaded      atomic.Pointer[job.Job] // loaded is set once the job has been read.
+	job         atomic.Pointer[job.Job] // job is set once the log holds it.
+	alreadyDone atomic.Bool             // alreadyDone is set if the job had ended by then.
+}
+
+// open joins raft and creates the components. The job is loaded afterward, because that can take
+// minutes, during which the replica must vote and must tell workers and clients what it is doing.
+func open(cfg *Config) (_ *process, err error) {
+	p := &process{cfg: cfg}
+	p.status.Starting.Store(true)
+	p.previous, err = readPrevious(cfg)
+	if err != nil {
+		return nil, err
+	}
+
+	// Open the log first, because it locks the directory against other processes.
+	p.node, err = replica.Open(cfg.StateDir, cfg.Storage.RaftStorage, cfg.Replication, typicalStateSize, cfg.Logger)
+	if err != nil {
+		return nil, err
+	}
+
+	store, err := cfg.Storage.openBlobs(cfg.blobDir(), cfg.Logger)
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("state directory %s: %w", cfg.StateDir, err), p.node.Close())
+	}
+
+	p.blobs = blobsync.New(blobsync.Options{
+		Node:        p.node,
+		Blobs:       store,
+		Dir:         cfg.blobDir(),
+		WorkerAddr:  cfg.workerAddr(),
+		LoadedJob:   p.job.Load,
+		Dial:        cfg.dialReplica,
+		Admit:       connlimit.AdmitCaller,
+		IdleTimeout: cfg.HeartbeatTimeout,
+		Logger:      cfg.Logger,
+	})
+
+	p.server = server.New(server.Options{
+		Node: p.node, Blobs: p.blobs, Status: &p.status, Logger: cfg.Logger,
+		LoadedJob: p.job.Load, Dial: cfg.dialReplica, Out: cfg.Out, Version: cfg.Version,
+		Credentials: cfg.Credentials, Roles: cfg.Roles, HeartbeatTimeout: cfg.HeartbeatTimeout,
+		Authority: cfg.Authority, PresetToken: cfg.PresetToken, JoinAddr: cfg.JoinAddr,
+	})
+
+	if cfg.Observer.Opened != nil {
+		cfg.Observer.Opened(p.state)
+	}
+	return p, nil
+}
+
+// run starts the server, the job and blob replication, leads or follows until the replica should
+// exit, and then stops them.
+func (p *process) run(ctx context.Context) error {
+	if p.cfg.Connected != nil {
+		conn, err := p.server.Connect()
+		if err != nil {
+			return err
+		}
+		p.cfg.Connected(conn)
+	}
+
+	serving := start(func() error { return p.server.Serve(p.cfg.Listener, p.cfg.Nodes) })
+	recordCtx, stopRecorder := context.WithCancel(context.WithoutCancel(ctx))
+	recording := start(func() error { return p.runJob(recordCtx) })
+	syncCtx, stopSync := context.WithCancel(context.WithoutCancel(ctx))
+	syncing := start(func() error { return p.blobs.Run(syncCtx) })
+	sharing := start(func() error {
+		p.shareLoading(syncCtx)
+		return nil
+	})
+
+	err := p.supervise(ctx, serving, recording)
+	if p.cfg.Stay && isFinal(err) {
+		err = p.stay(ctx, serving, err)
+	}
+	if err == nil {
+		p.server.AwaitDownloads(ctx)
+	}
+
+	// The order matters: the recorder may need blobs, and workers must learn that the job has
+	// ended.
+	stopRecorder()
+	_ = recording.waitForDisk(err)
+	stopSync()
+	_ = syncing.waitForDisk(err)
+	_ = sharing.waitForDisk(err)
+	stopping := start(func() error {
+		p.server.Stop()
+		<-serving.done
+		return nil
+	})
+	_ = stopping.waitForDisk(err)
+	return err
+}
+
+// runJob loads the job, waits until the log holds it, and writes its outputs until it has ended.
+// Every replica does this, while the one that leads also trains the job.
+func (p *process) runJob(ctx context.Context) error {
+	loaded, err := p.load(ctx)
+	if err == nil {
+		err = p.startJob(ctx, loaded.job)
+	}
+	if err != nil {
+		err = p.blame(ctx, err)
+		final := fault.IsPermanent(err) && !errors.Is(err, ErrOnlyThisReplica)
+		return &leader.LoadFailure{Err: err, Final: final}
+	}
+
+	cfg := p.cfg
+	err = outputs.Record(ctx, outputs.Options{
+		Node: p.node, Blobs: p.blobs, Logger: cfg.Logger,
+		Dir: cfg.Out, StateDir: cfg.StateDir, Overwrite: cfg.Overwrite, LogExamples: cfg.LogExamples,
+		Request: &loaded.request, Flags: loaded.flags, Version: cfg.Version, Mark: cfg.Mark,
+		OnStart: cfg.Observer.JobStarted, OnStep: cfg.Observer.Step, OnEvaluation: cfg.Observer.Evaluation,
+	}, loaded.job)
+	p.status.Recorded.Store(isFinal(err))
+	return err
+}

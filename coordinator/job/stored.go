@@ -1,0 +1,93 @@
+package job
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"path/filepath"
+
+	"github.com/dptune/dpt/internal/strictjson"
+	"github.com/dptune/dpt/model/hub"
+)
+
+// CurrentFormat is the only Settings.Format that this version runs. Increase it when the same
+// settings would otherwise load as a different job, or a step would compute a different result.
+const CurrentFormat = 8
+
+// UnmarshalJSON implements json.Unmarshaler. Unknown fields are an error because they might affect
+// the result.
+func (s *Settings) UnmarshalJSON(data []byte) error {
+	type fields Settings
+	if err := json.Unmarshal(data, (*fields)(s)); err != nil {
+		return err
+	}
+	if s.CheckFormat() != nil {
+		return nil // Such a job never runs, but its results remain readable.
+	}
+	return strictjson.Unmarshal(data, (*fields)(s))
+}
+
+// ErrOtherFormat rejects the settings of a job that another version has written.
+var ErrOtherFormat = errors.New("another version of dpt wrote them; continue with that version, or start a new " +
+	"run from the old run's adapter in another directory")
+
+// CheckFormat returns an [ErrOtherFormat] if this version cannot run the job.
+func (s Settings) CheckFormat() error {
+	if s.Format != CurrentFormat {
+		return fmt.Errorf("got settings in format %d, want %d: %w", s.Format, CurrentFormat, ErrOtherFormat)
+	}
+	return nil
+}
+
+// MakeAbsolute makes the paths of the tokenizer, the data and the initial adapter absolute.
+func (s *Settings) MakeAbsolute() error {
+	for _, path := range []*string{&s.Tokenizer, &s.Data, &s.ValData, &s.Init} {
+		if *path == "" || hub.IsDataURL(*path) {
+			continue
+		}
+		abs, err := filepath.Abs(*path)
+		if err != nil {
+			return fmt.Errorf("%s: %w", *path, err)
+		}
+		*path = abs
+	}
+	return nil
+}
+
+// Extend sets the total steps or epochs for resuming a job that ran with spec. finishedAt is its
+// last step if it has finished, and otherwise 0. If steps and epochs are zero or repeat the total
+// of an unfinished job, the length is unchanged.
+func (s *Settings) Extend(spec Spec, finishedAt, steps int64, epochs int) error {
+	total := cmp.Or(steps, int64(epochs)*spec.StepsPerEpoch)
+	reached := cmp.Or(finishedAt, spec.Steps)
+	switch {
+	case steps != 0 && epochs != 0:
+		return errors.New("specify either steps or epochs")
+	case total == 0 && finishedAt > 0:
+		return errors.New("it has finished; pass more --steps or --epochs to extend it")
+	case total == spec.Steps && finishedAt == 0: // An interrupted extension is run again.
+	case total != 0 && total <= reached:
+		return fmt.Errorf("got a total of %d steps, want more than its %d", total, reached)
+	case total != 0:
+		s.Steps = steps
+		s.Epochs = cmp.Or(epochs, s.Epochs)
+		s.StepLimit = 0
+		s.MinSteps = 0
+		s.KeepEvalSamples(spec)
+		if s.AutoStop {
+			s.AutoStop = false
+			s.Patience = 0
+		}
+	}
+	return nil
+}
+
+// PinModel pins a hub model to the commit in a stored spec, which may be nil; see [hub.Pin].
+func PinModel(model string, stored []byte) string {
+	var spec Spec
+	if json.Unmarshal(stored, &spec) != nil {
+		return model
+	}
+	return hub.Pin(model, spec.Model)
+}

@@ -1,0 +1,230 @@
+package coordinator
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/dptune/dpt/coordinator/internal/fsm"
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/internal/awake"
+	"github.com/dptune/dpt/internal/fault"
+	"github.com/dptune/dpt/internal/stage"
+	"github.com/dptune/dpt/model/hub"
+)
+
+// Every replica loads the job from its own settings.
+
+// LoadError reports that the settings, model or data of the job are unusable, or differ
+// from those of the job in the state directory.
+type LoadError struct{ Err error }
+
+func (e *LoadError) Error() string { return e.Err.Error() }
+
+func (e *LoadError) Unwrap() error { return e.Err }
+
+// Permanent reports whether a retry would fail too, which is true unless an I/O error is the cause.
+func (e *LoadError) Permanent() bool { return !fault.IsIO(e.Err) }
+
+// readPrevious returns the description of the run in the output directory, or nil.
+func readPrevious(cfg *Config) (*outputs.JobFile, error) {
+	previous, err := outputs.ReadJobFile(cfg.Out)
+	if fault.IsIO(err) { // An invalid file is reported, or overwritten, when the job starts.
+		return nil, err
+	}
+	if previous != nil && previous.Request != nil && !cfg.Overwrite {
+		if err := previous.Request.CheckFormat(); err != nil {
+			return nil, &LoadError{fmt.Errorf("%s: %w", cfg.Out, err)}
+		}
+	}
+	return previous, nil
+}
+
+// loadedJob is a job together with the settings and flags that job.json records.
+type loadedJob struct {
+	job     *job.Job
+	request job.Settings
+	flags   map[string]string
+}
+
+// load reads the job. If ctx is canceled or the load hangs, it returns while the reading continues in
+// the background, because reads cannot be interrupted.
+func (p *process) load(ctx context.Context) (*loadedJob, error) {
+	var loaded *loadedJob
+	reading := start(func() (err error) {
+		loaded, err = p.read(ctx)
+		return err
+	})
+
+	var watchdog LoadWatchdog
+	defer watchdog.Stop()
+	ticker := time.NewTicker(superviseInterval)
+	defer ticker.Stop()
+
+	for {
+		select {
+		case <-reading.done:
+			if reading.err != nil {
+				return nil, cmp.Or(context.Cause(ctx), reading.err)
+			}
+			p.status.SetStage("")
+			return loaded, nil
+		case <-ticker.C:
+			if err := watchdog.Check(p.cfg.WaitTimeout); err != nil {
+				return nil, err
+			}
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		}
+	}
+}
+
+// read resolves the settings, finds the model and reads the data.
+func (p *process) read(ctx context.Context) (_ *loadedJob, err error) {
+	ctx = stage.With(ctx, p.status.SetStage)
+	stage.Report(ctx, "finding the model and the data")
+
+	cfg := p.cfg
+	s := cfg.Settings
+	flags := maps.Collect(maps.All(cfg.Flags))
+	if cfg.Resolve != nil {
+		s, err = cfg.Resolve(ctx, flags)
+		if err != nil {
+			return nil, err
+		}
+	}
+	read := job.Load
+	if f := p.previous; f != nil && f.Request != nil && !cfg.Overwrite && f.HasSteps(cfg.Out) {
+		read = p.reload
+		s.KeepEvalSamples(f.Settings)
+	}
+
+	if cfg.FindModel != nil {
+		s.Model, err = cfg.FindModel(ctx, p.pinModel(ctx, s.Model))
+		if err != nil {
+			return nil, err
+		}
+	}
+
+	stage.Report(ctx, "reading the model and the data")
+	j, err := read(s, cfg.Logger)
+	if err != nil {
+		return nil, &LoadError{err}
+	}
+
+	// This precedes any change of the log, so that a refused start leaves the previous job resumable.
+	if err := checkOutputs(cfg.Out, j); err != nil {
+		return nil, &LoadError{err}
+	}
+
+	if err := s.MakeAbsolute(); err != nil {
+		return nil, err
+	}
+	return &loadedJob{job: j, request: s, flags: flags}, nil
+}
+
+// reload loads the job of the previous run, which has steps. Another initial adapter than that run's
+// is read, so that the comparison of the specs can refuse it.
+func (p *process) reload(s job.Settings, logger *slog.Logger) (*job.Job, error) {
+	if init, err := filepath.Abs(s.Init); err != nil || init != p.previous.Request.Init {
+		return job.Reload(s, nil, logger)
+	}
+	return job.Reload(s, &job.Trained{Spec: p.previous.Settings.Canonical(), Dir: p.cfg.Out}, logger)
+}
+
+// checkOutputs returns an error if the job's outputs in dir would replace a file of the user, or
+// one of the job's own inputs, which it reads again at every restart.
+func checkOutputs(dir string, j *job.Job) error {
+	for _, input := range []string{j.ModelPath, j.InitPath} {
+		if input == "" {
+			continue
+		}
+		isOutput, err := outputs.IsWritten(dir, input)
+		if err != nil {
+			return err
+		}
+		if isOutput {
+			return fmt.Errorf("the job reads %s, which its outputs would replace; copy it out of %s, or choose "+
+				"another output directory", input, dir)
+		}
+	}
+	return outputs.CheckFiles(dir, j)
+}
+
+// pinModel returns NAME@COMMIT if the job in the log was started on the same hub model, even if
+// that has moved since. Otherwise it returns model.
+func (p *process) pinModel(ctx context.Context, model string) string {
+	flagChanged := p.previous != nil && cmp.Or(p.previous.Flags["model"], model) != model
+	choseRevision := flagChanged && strings.Contains(model, "@")
+	if !hub.IsName(model) || choseRevision || p.awaitReplay(ctx) != nil {
+		return model
+	}
+
+	p.node.View(func(m *fsm.Machine) {
+		if startsOver := p.cfg.Overwrite && m.Over(); !startsOver {
+			model = job.PinModel(model, m.Spec())
+		}
+	})
+	return model
+}
+
+// replayGrace bounds a replica's wait for log replay, because the log's tail is applied only once a
+// leader has committed it.
+const replayGrace = 3 * time.Second
+
+// awaitReplay waits for log replay, so that the caller does not mistake an old step for the last.
+func (p *process) awaitReplay(ctx context.Context) error {
+	changes := p.node.Changes()
+	for !p.node.Replayed() {
+		select {
+		case <-changes:
+		case <-time.After(replayGrace):
+			if !p.node.Alone() && p.node.Status().Started {
+				return nil
+			}
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+	return nil
+}
+
+// ErrLoadHung reports that the load of the job has made no progress for
+// Config.WaitTimeout. A read may still be blocked, so the process should exit.
+var ErrLoadHung = errors.New("loading the job has made no progress")
+
+// minLoadTimeout keeps a short WaitTimeout from ending a healthy load. A single read can take half
+// a minute on storage that first has to fetch or spin up the file.
+const minLoadTimeout = time.Minute
+
+// LoadWatchdog tells a hung load from a slow one. The zero value is ready to use.
+type LoadWatchdog struct {
+	advances uint64
+	stalled  awake.Wait
+}
+
+// Check returns an [ErrLoadHung] if no call has seen progress for waitTimeout, unless that is 0.
+// Call it periodically during a load, and call Stop afterwards.
+func (w *LoadWatchdog) Check(waitTimeout time.Duration) error {
+	if waitTimeout == 0 {
+		return nil
+	}
+
+	previous := w.advances
+	w.advances = stage.Advances()
+	limit := max(waitTimeout, minLoadTimeout)
+	if w.stalled.Lasts(w.advances == previous, limit) {
+		return fmt.Errorf("%w for %v; check the storage that holds the model and the data", ErrLoadHung, limit)
+	}
+	return nil
+}
+
+// Stop releases the watchdog's timer.
+func (w *LoadWatchdog) Stop() { w.stalled.End() }

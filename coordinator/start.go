@@ -1,0 +1,168 @@
+package coordinator
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/dptune/dpt/coordinator/internal/entry"
+	"github.com/dptune/dpt/coordinator/internal/fsm"
+	"github.com/dptune/dpt/coordinator/internal/fsm/fsmpb"
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/internal/awake"
+)
+
+// startJob returns once the log holds j, and sets its ID. The leader starts, resumes or replaces the
+// job in the log, as [decide] says, and the followers wait for that.
+//
+// Like a term, the proposal follows from the replica's state at every tick, and not only from changes
+// of the log. A failed transfer of leadership rejects it without changing anything.
+func (p *process) startJob(ctx context.Context, j *job.Job) error {
+	changes := p.node.Changes()
+	if err := p.awaitReplay(ctx); err != nil {
+		return err
+	}
+
+	var catchingUp awake.Wait
+	defer catchingUp.End()
+	ticker := time.NewTicker(superviseInterval)
+	defer ticker.Stop()
+
+	for {
+		id, err := p.tryStart(ctx, j)
+		// A follower that starts with an empty directory passes through every length that the job has
+		// had, so it gets time to reach the current one.
+		mayBeBehind := errors.Is(err, ErrOtherLength) && p.node.StartedEmpty() && !p.node.IsLeader()
+		switch {
+		case mayBeBehind && !catchingUp.Lasts(true, verdictTimeout):
+		case endsProcess(err):
+			return err
+		case id != "":
+			p.markStarted(j, id)
+			return nil
+		default:
+			p.markLoaded(j)
+		}
+
+		select {
+		case <-changes:
+		case <-ticker.C:
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// markStarted makes the job available to the leader, the server and blob replication.
+func (p *process) markStarted(j *job.Job, id string) {
+	j.ID = id
+	p.alreadyDone.Store(p.node.Status().Over)
+	p.markLoaded(j)
+	p.job.Store(j)
+	p.status.Starting.Store(false)
+	p.node.Wake() // The initial state is now available.
+}
+
+// tryStart returns the ID of j once the log holds it. The leader commits the entry that is missing,
+// and a follower returns "" until it has applied that.
+func (p *process) tryStart(ctx context.Context, j *job.Job) (id string, err error) {
+	leads := p.node.IsLeader()
+	if leads || p.node.Alone() { // Without replication, no other leader has updated the log.
+		if err := p.node.Barrier(); err != nil {
+			return "", err
+		}
+	}
+
+	var next action
+	p.node.View(func(m *fsm.Machine) {
+		id = m.JobID()
+		next, err = p.actionFor(m, j.Spec)
+	})
+	switch {
+	case err != nil:
+		return "", err
+	case next == keep:
+		return id, nil
+	case !leads:
+		return "", nil
+	}
+
+	e, err := p.entryFor(ctx, next, j, id)
+	if err != nil {
+		return "", err
+	}
+	if err := p.node.Propose(e).Wait(); err != nil {
+		return "", err
+	}
+	return p.node.Status().JobID, nil
+}
+
+// actionFor returns what this start does with the log in m. A refusal is an error.
+func (p *process) actionFor(m *fsm.Machine, spec job.Spec) (action, error) {
+	if !m.Started() {
+		return begin, nil
+	}
+
+	r := restart{
+		state:      stateOf(m),
+		trained:    m.Step() > 0,
+		difference: differenceOf(m, spec),
+		overwrite:  p.cfg.Overwrite,
+		resume:     p.cfg.Resume,
+		replicated: !p.node.Alone(),
+	}
+	next := decide(r)
+	if next == refuse {
+		return next, &LoadError{p.mismatch(m, spec, r.difference)}
+	}
+	return next, nil
+}
+
+// entryFor returns the entry that begins, resumes or replaces the job. id is that of the job in the
+// log, if any.
+func (p *process) entryFor(ctx context.Context, next action, j *job.Job, id string) (*fsmpb.Entry, error) {
+	if !p.cfg.Overwrite {
+		if err := outputs.CheckOwner(p.cfg.Out, id); err != nil {
+			return nil, &LoadError{err}
+		}
+	}
+
+	switch next {
+	case resume:
+		return entry.JobResumed(j, id)
+	case replace:
+		p.cfg.Logger.Info("discarding the previous job", "step", p.node.Status().Step, "state_dir", p.cfg.StateDir)
+	case begin:
+		if err := p.checkAgreement(ctx, j.Spec); err != nil {
+			return nil, err
+		}
+	}
+	return entry.JobStarted(j, id, p.cfg.Storage.inline())
+}
+
+// These errors of [Run] reject a state directory. The caller adds the remedy.
+var (
+	ErrOtherState = errors.New("holds another job")
+	// ErrOtherLength is an ErrOtherState that Config.Resume resolves.
+	ErrOtherLength = fmt.Errorf("%w of a different length", ErrOtherState)
+)
+
+// mismatch explains that the log holds another job than the configured one.
+func (p *process) mismatch(m *fsm.Machine, spec job.Spec, kind difference) error {
+	dir := p.cfg.StateDir
+	diff := describeDifference(m, spec)
+	switch failure := m.Failure(); {
+	case kind == otherLength:
+		return fmt.Errorf("state directory %s %w: %s", dir, ErrOtherLength, diff)
+	case !p.node.Alone():
+		return fmt.Errorf("the log in %s holds another job than the one configured on replica %s: %s; every replica "+
+			"needs the same settings, data and model; a replicated log is never overwritten, so to start over, give "+
+			"every replica new output and state directories", dir, p.node.ID(), diff)
+	case failure != nil:
+		return fmt.Errorf("state directory %s %w, which failed at step %d (%s): %s",
+			dir, ErrOtherState, failure.Step, failure.Reason, diff)
+	}
+	return fmt.Errorf("state directory %s %w: %s", dir, ErrOtherState, diff)
+}
