@@ -65,7 +65,8 @@ def check_plain_peft(model, adapter, rows, expected):
     torch.testing.assert_close(plain(**inputs, use_cache=False).logits, model(**inputs).logits, atol=1e-3, rtol=1e-3)
     if isinstance(expected[0], str):
         del inputs["labels"]
-        output = plain.generate(**inputs, generation_config=model.generation_config, use_cache=False)
+        output = plain.generate(**inputs, max_length=model.generation_config.max_length, min_length=0,
+                                no_repeat_ngram_size=0, use_cache=False)
         compare(expected, [model.tokenizer.target_text(ids) for ids in output.tolist()])
 
     # PEFT drops the task, so the card's code must not run on what it saves.
