@@ -101,8 +101,6 @@ func TestCallsTakeSeveralMicroBatches(t *testing.T) {
 					var failed *dataError
 					require.ErrorAs(t, err, &failed)
 					require.ErrorContains(t, err, c.bad)
-					assert.Equal(t, int32(slices.Index(c.tokens, 13))+1, failed.microBatch)
-
 					return
 				}
 				require.NoError(t, err)

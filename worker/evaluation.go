@@ -53,7 +53,7 @@ func (t *trainer) evaluate(chunks []*coordpb.Evaluate) ([]*coordpb.WorkerMessage
 	outputs, score, err := t.trainable.evaluate(t.state.Params, first.Untuned, pairs, int(first.MaxNewTokens))
 	end()
 	if _, notFinite := errors.AsType[*numeric.Error](err); notFinite {
-		return nil, &dataError{err: fmt.Errorf("evaluate step %d: %w", first.Step, err), inEvaluation: true}
+		return nil, &dataError{err: fmt.Errorf("evaluate step %d: %w", first.Step, t.blameEvaluated(chunks, err))}
 	}
 	if err != nil {
 		return nil, fmt.Errorf("evaluate step %d: %w", first.Step, err)
@@ -77,6 +77,23 @@ func (t *trainer) evaluate(chunks []*coordpb.Evaluate) ([]*coordpb.WorkerMessage
 	}
 
 	return replies, nil
+}
+
+// blameEvaluated returns the error of the first example of chunks that is not finite on its own, or
+// else cause.
+func (t *trainer) blameEvaluated(chunks []*coordpb.Evaluate, cause error) error {
+	for _, chunk := range chunks {
+		for i, e := range chunk.Examples {
+			alone := pairsOf(chunk.Examples[i : i+1])
+			end := t.watchdog.watch(t.stepTimeout)
+			_, _, err := t.trainable.evaluate(t.state.Params, chunk.Untuned, alone, int(chunk.MaxNewTokens))
+			end()
+			if _, notFinite := errors.AsType[*numeric.Error](err); notFinite {
+				return fmt.Errorf("example %s: %w", e.Id, err)
+			}
+		}
+	}
+	return cause
 }
 
 // evaluationCache holds the chunks of the latest evaluation, so that a new leader recomputes only

@@ -164,7 +164,7 @@ func (s *fitStep) sum(
 		}
 
 		if err := acc.Add(0, values, fixed.Limit(int(p.MicroBatches))); err != nil {
-			return nil, s.termError(group, b, fmt.Errorf("fit the head: %w", err))
+			return nil, s.termError(group, fmt.Errorf("fit the head: %w", err))
 		}
 	}
 
@@ -181,11 +181,11 @@ func (s *fitStep) sum(
 
 // termError classifies the failure of a micro-batch's term. After the first pass, a term depends on
 // the sums that the peers have sent.
-func (s *fitStep) termError(group *allreduce.Group, b adapter.FitBatch, err error) error {
+func (s *fitStep) termError(group *allreduce.Group, err error) error {
 	if s.pass > 1 && group.Size() > 1 {
 		return suspectError{err}
 	}
-	return &dataError{err: err, microBatch: int32(b.Index + 1)}
+	return &dataError{err: err}
 }
 
 // allReduce sums the terms of the current pass over all workers.

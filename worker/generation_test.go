@@ -25,7 +25,7 @@ func TestOnlyMembersClaimThatAMicroBatchFails(t *testing.T) {
 		}
 
 		g := newGeneration(s, new(trainer), &coordpb.StartGeneration{Spare: spare})
-		g.reportFailure(&dataError{err: errors.New("not finite"), microBatch: 1})
+		g.reportFailure(&dataError{err: errors.New("not finite")})
 		require.Len(t, sent, 1)
 		return sent[0].GetFailure()
 	}

@@ -26,18 +26,17 @@ func TestRemedyTellsDivergenceFromBadData(t *testing.T) {
 	_, _, nan := backbone.LossGrad(adapter.Weights{Prompt: prompt}, pairs)
 	require.Error(t, nan)
 
-	diverged := &dataError{err: fmt.Errorf("example 7: %w", nan), microBatch: 1}
+	diverged := &dataError{err: fmt.Errorf("example 7: %w", nan)}
 	assert.Contains(t, diverged.remedy(3), "training has probably diverged")
 	assert.Contains(t, diverged.remedy(1), "the same data would fail again")
 
-	evaluated := &dataError{err: nan, inEvaluation: true}
-	assert.Contains(t, evaluated.remedy(2), "training has probably diverged")
-	assert.Contains(t, evaluated.remedy(1), "the same data would fail again")
+	update := &dataError{err: nan, step: 1}
+	assert.Contains(t, update.remedy(1), "training has probably diverged")
 
 	tooLarge := fixed.NewAccumulator(1).Add(0, []float32{1e22}, fixed.Limit(1))
-	exploded := &dataError{err: fmt.Errorf("example 7: %w", tooLarge), microBatch: 1}
+	exploded := &dataError{err: fmt.Errorf("example 7: %w", tooLarge)}
 	assert.Contains(t, exploded.remedy(3), "training has probably diverged")
 
-	invalid := &dataError{err: errors.New("unknown token"), microBatch: 1}
+	invalid := &dataError{err: errors.New("unknown token")}
 	assert.Contains(t, invalid.remedy(3), "the same data would fail again")
 }

@@ -194,7 +194,6 @@ func TestEarlyGradientOutOfRangeNamesItsExample(t *testing.T) {
 
 	var failure *dataError
 	require.ErrorAs(t, err, &failure)
-	assert.Equal(t, int32(2), failure.microBatch)
 	assert.ErrorContains(t, err, fmt.Sprint("example ", hugeToken))
 	assert.ErrorAs(t, err, new(*fixed.RangeError))
 }

@@ -2754,16 +2754,13 @@ func (x *Output) GetLossTokens() int64 {
 
 // Failure reports an error that ends the generation.
 type Failure struct {
-	state      protoimpl.MessageState `protogen:"open.v1"`
-	Generation uint64                 `protobuf:"varint,1,opt,name=generation,proto3" json:"generation,omitempty"`
-	Step       int64                  `protobuf:"varint,2,opt,name=step,proto3" json:"step,omitempty"`
-	Error      string                 `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
-	Fatal      bool                   `protobuf:"varint,4,opt,name=fatal,proto3" json:"fatal,omitempty"`                // The same input would fail on every worker.
-	PeerId     string                 `protobuf:"bytes,5,opt,name=peer_id,json=peerId,proto3" json:"peer_id,omitempty"` // The peer involved, if any.
-	// The one-based index of the fatal micro-batch, or 0 if the update failed.
-	MicroBatch    int32 `protobuf:"varint,6,opt,name=micro_batch,json=microBatch,proto3" json:"micro_batch,omitempty"`
-	Propagated    bool  `protobuf:"varint,7,opt,name=propagated,proto3" json:"propagated,omitempty"`                         // The neighbor only propagated another member's failure.
-	InEvaluation  bool  `protobuf:"varint,9,opt,name=in_evaluation,json=inEvaluation,proto3" json:"in_evaluation,omitempty"` // The fatal input is a chunk of an evaluation, and not part of a step.
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Generation    uint64                 `protobuf:"varint,1,opt,name=generation,proto3" json:"generation,omitempty"`
+	Step          int64                  `protobuf:"varint,2,opt,name=step,proto3" json:"step,omitempty"`
+	Error         string                 `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
+	Fatal         bool                   `protobuf:"varint,4,opt,name=fatal,proto3" json:"fatal,omitempty"`                // The same input would fail on every worker.
+	PeerId        string                 `protobuf:"bytes,5,opt,name=peer_id,json=peerId,proto3" json:"peer_id,omitempty"` // The peer involved, if any.
+	Propagated    bool                   `protobuf:"varint,7,opt,name=propagated,proto3" json:"propagated,omitempty"`      // The neighbor only propagated another member's failure.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2833,23 +2830,9 @@ func (x *Failure) GetPeerId() string {
 	return ""
 }
 
-func (x *Failure) GetMicroBatch() int32 {
-	if x != nil {
-		return x.MicroBatch
-	}
-	return 0
-}
-
 func (x *Failure) GetPropagated() bool {
 	if x != nil {
 		return x.Propagated
-	}
-	return false
-}
-
-func (x *Failure) GetInEvaluation() bool {
-	if x != nil {
-		return x.InEvaluation
 	}
 	return false
 }
@@ -3354,7 +3337,7 @@ const file_coord_proto_rawDesc = "" +
 	"\x06tokens\x18\x01 \x03(\x05R\x06tokens\x12\x19\n" +
 	"\bloss_sum\x18\x02 \x01(\x01R\alossSum\x12\x1f\n" +
 	"\vloss_tokens\x18\x03 \x01(\x03R\n" +
-	"lossTokens\"\xee\x01\n" +
+	"lossTokens\"\xb4\x01\n" +
 	"\aFailure\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -3362,13 +3345,11 @@ const file_coord_proto_rawDesc = "" +
 	"\x04step\x18\x02 \x01(\x03R\x04step\x12\x14\n" +
 	"\x05error\x18\x03 \x01(\tR\x05error\x12\x14\n" +
 	"\x05fatal\x18\x04 \x01(\bR\x05fatal\x12\x17\n" +
-	"\apeer_id\x18\x05 \x01(\tR\x06peerId\x12\x1f\n" +
-	"\vmicro_batch\x18\x06 \x01(\x05R\n" +
-	"microBatch\x12\x1e\n" +
+	"\apeer_id\x18\x05 \x01(\tR\x06peerId\x12\x1e\n" +
 	"\n" +
 	"propagated\x18\a \x01(\bR\n" +
-	"propagated\x12#\n" +
-	"\rin_evaluation\x18\t \x01(\bR\finEvaluationJ\x04\b\b\x10\t\"U\n" +
+	"propagatedJ\x04\b\x06\x10\aJ\x04\b\b\x10\tJ\x04\b\t\x10\n" +
+	"\"U\n" +
 	"\tHeartbeat\x12\x16\n" +
 	"\x06memory\x18\x01 \x01(\x03R\x06memory\x12\x12\n" +
 	"\x04time\x18\x02 \x01(\x03R\x04time\x12\x1c\n" +

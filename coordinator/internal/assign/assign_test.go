@@ -207,12 +207,6 @@ func TestAssignRespectsConstraints(t *testing.T) {
 			}
 		}
 
-		no := -1 // one micro-batch that two ranks must not have
-		if n > 2 && len(d.Costs) > 0 {
-			no = r.IntN(len(d.Costs))
-			d.Excluded = func(micro, rank int) bool { return micro == no && rank < 2 }
-		}
-
 		shards, err := d.Assign()
 		require.NoError(t, err)
 		owner := map[int]int{}
@@ -232,11 +226,9 @@ func TestAssignRespectsConstraints(t *testing.T) {
 			switch {
 			case !ok:
 				assert.Fail(t, fmt.Sprintf("micro-batch %d is not assigned", i))
-			case i == no && rank < 2:
-				assert.Fail(t, fmt.Sprintf("micro-batch %d goes to rank %d, which must not have it", i, rank))
-			case held && i != no && h != rank:
+			case held && h != rank:
 				assert.Fail(t, fmt.Sprintf("micro-batch %d goes to rank %d, rank %d holds it", i, rank, h))
-			case inProgress && i != no && b != rank:
+			case inProgress && b != rank:
 				assert.Fail(t, fmt.Sprintf("micro-batch %d goes to rank %d, rank %d computes it", i, rank, b))
 			}
 		}
@@ -269,11 +261,6 @@ func TestIdleRanksAreMeasured(t *testing.T) {
 	shards, err := w.Assign()
 	require.NoError(t, err)
 	assert.Equal(t, [][]int{{0}, {1}, {2}}, shards, "each slow rank should get one of the shortest")
-}
-
-func TestMicroBatchThatNoRankMayHave(t *testing.T) {
-	_, err := Work{Costs: []int{1}, Speeds: []float64{1}, Excluded: func(int, int) bool { return true }}.Assign()
-	assert.ErrorContains(t, err, "none of 1 ranks may have it")
 }
 
 func BenchmarkDealToAThousandRanks(b *testing.B) {

@@ -84,59 +84,22 @@ func TestSingleDisagreementRepeatsStep(t *testing.T) {
 }
 
 // Two workers that keep disagreeing stop the job, which remains resumable.
-func TestTieStopsTheCoordinator(t *testing.T) {
+func TestDisagreementWithoutMajorityStopsJob(t *testing.T) {
 	f := newFleet(t, 2)
 	for range 2 {
+		require.NoError(t, f.leader.failed)
 		f.attemptStep(func(w *tracker.Worker, r *coordpb.Report) {
 			if w == f.sessions[1] {
 				r.Tokens++
 			}
 		})
 	}
-	require.NoError(t, f.leader.failed, "the leader did not wait for a third worker")
-	require.NotNil(t, f.leader.run.tie)
 
-	f.leader.run.tie.resolve()
+	assert.ErrorIs(t, f.leader.failed, ErrGaveUp)
 	assert.ErrorContains(t, f.leader.failed, "no majority agrees")
 	assert.Empty(t, f.ended)
 	assert.Zero(t, f.leader.committedStep())
 	assert.False(t, f.leader.node.Status().Over)
-}
-
-// An update that fails on every rank ends the job only if it fails again.
-func TestFailedUpdateIsRepeated(t *testing.T) {
-	f := newFleet(t, 2)
-	for attempt := range 2 {
-		require.False(t, f.leader.run.failing)
-		if attempt > 0 {
-			f.leader.react(Event{})
-			f.react()
-		}
-
-		for _, w := range f.sessions {
-			p := f.nextPlan(w)
-			m := &coordpb.Failure{Generation: p.Generation, Step: p.Step, Fatal: true}
-			f.send(w, &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Failure{Failure: m}})
-		}
-	}
-	assert.True(t, f.leader.run.failing)
-}
-
-// A worker that runs ahead with a wrong sum may find that it cannot compute its next micro-batch.
-func TestFailureFromUnverifiedStateIsNoClaim(t *testing.T) {
-	f := newFleet(t, 3)
-	w := f.sessions[0]
-	f.sendReport(w, f.nextPlan(w))
-	ahead := f.nextPlan(w)
-	m := &coordpb.Failure{Generation: ahead.Generation, Step: ahead.Step, Fatal: true}
-	m.MicroBatch = ahead.Shard[0].Index + 1
-	f.send(w, &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Failure{Failure: m}})
-	assert.Empty(t, f.leader.run.disputes)
-
-	f.leader.run.recovery.notBefore = time.Time{}
-	f.leader.react(Event{})
-	f.react()
-	assert.Equal(t, f.step, f.leader.run.gen.planned, "the step that failed runs ahead again")
 }
 
 // A batch is prepared in the background, so it can fail while earlier steps are being committed.

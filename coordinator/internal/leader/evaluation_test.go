@@ -6,6 +6,8 @@ import (
 	"github.com/stretchr/testify/assert"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
+
+	"github.com/dptune/dpt/coordinator/internal/tracker"
 )
 
 func TestChunkCount(t *testing.T) {
@@ -48,4 +50,14 @@ func TestLateChunkIsReassignedAfterCachedResults(t *testing.T) {
 	late.since = late.since.Add(-2 * stragglerGrace)
 	e.evaluate()
 	assert.Equal(t, []int{1}, e.awaitedFrom(idle))
+}
+
+// awaitedFrom returns the missing chunks that w holds.
+func (e *evaluation) awaitedFrom(w *tracker.Worker) (chunks []int) {
+	for i, h := range e.chunks {
+		if !h.accepted && h.holder(w) >= 0 {
+			chunks = append(chunks, i)
+		}
+	}
+	return chunks
 }

@@ -88,13 +88,12 @@ func seedMessages() []*coordpb.WorkerMessage {
 		return &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Report{Report: r}}
 	}
 
-	failure := func(microBatch int32) *coordpb.WorkerMessage {
+	failure := func(step int64) *coordpb.WorkerMessage {
 		return &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Failure{Failure: &coordpb.Failure{
 			Generation: 1,
-			Step:       1,
+			Step:       step,
 			Error:      "why",
 			Fatal:      true,
-			MicroBatch: microBatch,
 		}}}
 	}
 
@@ -132,7 +131,7 @@ func seedMessages() []*coordpb.WorkerMessage {
 		}),
 		{Body: &coordpb.WorkerMessage_Evaluation{Evaluation: &coordpb.EvaluationReport{Generation: 1, Step: 1}}},
 		failure(1 << 30),
-		failure(2),
+		failure(1),
 		failure(0),
 		progress(-5),
 		progress(math.MaxInt32),

@@ -119,7 +119,7 @@ func TestCachedContributions(t *testing.T) {
 			f.connect(0, ready)
 			got := 0
 			for _, step := range f.leader.run.contributions.steps {
-				got += len(step.holders)
+				got += len(step)
 			}
 			assert.Equalf(t, c.want, got, "the leader considers %d micro-batches cached", got)
 		})

@@ -24,6 +24,8 @@ func (l *Leader) waitReason() string {
 	switch {
 	case l.run.job == nil:
 		return l.statusCache.Loading()
+	case l.run.awaitsRepeat():
+		return fmt.Sprintf("waiting for another worker to repeat what failed on %s", l.run.claim.claimant)
 	case missing <= 0 && l.run.recovery.attempts > fewFailedGenerations:
 		return entry.TruncateReason(l.run.recovery.describe().Error())
 	case l.run.gen != nil || missing <= 0:
@@ -54,7 +56,7 @@ const (
 // warnIfWaiting periodically logs that the job needs more workers.
 func (l *Leader) warnIfWaiting(now time.Time) {
 	need := l.run.requiredWorkers()
-	if l.run.job == nil || l.run.gen != nil || len(l.run.available()) >= need {
+	if l.run.job == nil || l.run.gen != nil || l.run.claim != nil || len(l.run.available()) >= need {
 		l.nextWarning = now.Add(workersWait)
 		return
 	}
@@ -83,7 +85,7 @@ func (l *Leader) limitWait() {
 	if jr.gen != nil && !failing {
 		jr.idle.End()
 	}
-	if jr.job == nil || jr.gen != nil || l.cfg.WaitTimeout == 0 || l.inFlight > 0 {
+	if jr.job == nil || jr.gen != nil || l.cfg.WaitTimeout == 0 || l.inFlight > 0 || jr.awaitsRepeat() {
 		return
 	}
 
@@ -92,7 +94,7 @@ func (l *Leader) limitWait() {
 	_, _, blob := jr.workerState()
 	switch {
 	case !jr.idle.Exceeded():
-	case available < l.cfg.MinNodes:
+	case available < min(l.cfg.MinNodes, jr.requiredWorkers()):
 		// A worker that connected in time may finish loading the model, which has its own limit.
 		if !l.workers.AnyJoining(jr.idle.ExceededAt()) {
 			jr.fail("%w after %v: %s", ErrGaveUp, l.cfg.WaitTimeout, l.waitReason())

@@ -143,7 +143,6 @@ func (b Byzantine) install(cfg *worker.Config, h *host, r *rand.Rand, over <-cha
 					Error:      "fabricated failure",
 					PeerId:     fmt.Sprintf("w%d", 1+r.IntN(3)),
 					Fatal:      r.IntN(2) == 0,
-					MicroBatch: int32(r.IntN(5)),
 				}}
 			}
 			return true

@@ -294,6 +294,9 @@ func (w *world) handleEnd(p *process) (winner *process) {
 		w.recordLocked("%v exits after a disk fault: %v", p, p.err)
 	case p.hasWrongData && errors.Is(p.err, coordinator.ErrOnlyThisReplica):
 		w.recordLocked("%v refuses its data", p)
+	case w.plan.Byzantine == Mutation && strings.Contains(fmt.Sprint(p.err), "no majority agrees"):
+		// The leader cannot tell which of two workers is right. The restart must resume the job.
+		w.recordLocked("%v exits after a disagreement: %v", p, p.err)
 	case p.name == byzantineHost:
 		w.recordLocked("%v is evicted: %v", p, p.err)
 	case w.joins[p.name] && strings.Contains(fmt.Sprint(p.err), "was removed"):

@@ -26,7 +26,7 @@ func TestUnconfirmedFailureEvictsWorker(t *testing.T) {
 	c.finish()
 	c.mustEqual(prompt, job)
 	mustFail(t, "the bad worker", <-bad,
-		"worker bad (", "says that it cannot be computed", "this machine computes differently")
+		"worker bad (", "but other workers did not", "this machine computes differently")
 }
 
 // With more workers than micro-batches, some are spares.
