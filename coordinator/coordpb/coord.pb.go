@@ -1657,7 +1657,7 @@ type StartGeneration struct {
 	StateSize   int64                  `protobuf:"varint,6,opt,name=state_size,json=stateSize,proto3" json:"state_size,omitempty"`      // The size in bytes if the state is a blob, and otherwise 0.
 	StateDigest []byte                 `protobuf:"bytes,7,opt,name=state_digest,json=stateDigest,proto3" json:"state_digest,omitempty"` // The digest of that blob.
 	AllReduce   string                 `protobuf:"bytes,8,opt,name=all_reduce,json=allReduce,proto3" json:"all_reduce,omitempty"`       // An allreduce.Algorithm.
-	// The worker only loads the state, for evaluations and trials, and joins no group. A spare may
+	// The worker only loads the state, for evaluations, and joins no group. A spare may
 	// receive several states in one generation.
 	Spare         bool `protobuf:"varint,9,opt,name=spare,proto3" json:"spare,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1935,7 +1935,6 @@ type Plan struct {
 	// The next message continues shard, and holds the other fields.
 	Continued     bool     `protobuf:"varint,10,opt,name=continued,proto3" json:"continued,omitempty"`
 	Kind          StepKind `protobuf:"varint,11,opt,name=kind,proto3,enum=dpt.coord.v1.StepKind" json:"kind,omitempty"`
-	Trial         bool     `protobuf:"varint,13,opt,name=trial,proto3" json:"trial,omitempty"` // A spare computes the shard only to measure its speed.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2033,13 +2032,6 @@ func (x *Plan) GetKind() StepKind {
 	return StepKind_STEP_KIND_GRADIENT
 }
 
-func (x *Plan) GetTrial() bool {
-	if x != nil {
-		return x.Trial
-	}
-	return false
-}
-
 // Report follows every update that a worker applies.
 type Report struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2054,7 +2046,6 @@ type Report struct {
 	GradientCost  int64                  `protobuf:"varint,9,opt,name=gradient_cost,json=gradientCost,proto3" json:"gradient_cost,omitempty"` // The source, prompt and target tokens computed.
 	State         []byte                 `protobuf:"bytes,10,opt,name=state,proto3" json:"state,omitempty"`                                   // The new state if Plan.attach_state asks for it.
 	Fit           []byte                 `protobuf:"bytes,12,opt,name=fit,proto3" json:"fit,omitempty"`                                       // The adapter.FitResult as JSON. Set only by STEP_KIND_FIT.
-	Trial         bool                   `protobuf:"varint,14,opt,name=trial,proto3" json:"trial,omitempty"`                                  // Copied from Plan. Only the gradient's time and cost are set.
 	ReduceNs      int64                  `protobuf:"varint,15,opt,name=reduce_ns,json=reduceNs,proto3" json:"reduce_ns,omitempty"`            // This rank's time in the all-reduce, including the wait for others.
 	ReduceBytes   int64                  `protobuf:"varint,16,opt,name=reduce_bytes,json=reduceBytes,proto3" json:"reduce_bytes,omitempty"`   // What this rank has sent to its peers since its previous report.
 	unknownFields protoimpl.UnknownFields
@@ -2166,13 +2157,6 @@ func (x *Report) GetFit() []byte {
 		return x.Fit
 	}
 	return nil
-}
-
-func (x *Report) GetTrial() bool {
-	if x != nil {
-		return x.Trial
-	}
-	return false
 }
 
 func (x *Report) GetReduceNs() int64 {
@@ -3244,7 +3228,7 @@ const file_coord_proto_rawDesc = "" +
 	"\n" +
 	"MicroBatch\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x05R\x05index\x121\n" +
-	"\bexamples\x18\x02 \x03(\v2\x15.dpt.coord.v1.ExampleR\bexamples\"\xe3\x02\n" +
+	"\bexamples\x18\x02 \x03(\v2\x15.dpt.coord.v1.ExampleR\bexamples\"\xd3\x02\n" +
 	"\x04Plan\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -3258,8 +3242,7 @@ const file_coord_proto_rawDesc = "" +
 	"storeState\x12\x1c\n" +
 	"\tcontinued\x18\n" +
 	" \x01(\bR\tcontinued\x12*\n" +
-	"\x04kind\x18\v \x01(\x0e2\x16.dpt.coord.v1.StepKindR\x04kind\x12\x14\n" +
-	"\x05trial\x18\r \x01(\bR\x05trialJ\x04\b\x06\x10\aJ\x04\b\a\x10\bJ\x04\b\f\x10\r\"\xa4\x03\n" +
+	"\x04kind\x18\v \x01(\x0e2\x16.dpt.coord.v1.StepKindR\x04kindJ\x04\b\x06\x10\aJ\x04\b\a\x10\bJ\x04\b\f\x10\rJ\x04\b\r\x10\x0e\"\x94\x03\n" +
 	"\x06Report\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -3275,10 +3258,9 @@ const file_coord_proto_rawDesc = "" +
 	"\rgradient_cost\x18\t \x01(\x03R\fgradientCost\x12\x14\n" +
 	"\x05state\x18\n" +
 	" \x01(\fR\x05state\x12\x10\n" +
-	"\x03fit\x18\f \x01(\fR\x03fit\x12\x14\n" +
-	"\x05trial\x18\x0e \x01(\bR\x05trial\x12\x1b\n" +
+	"\x03fit\x18\f \x01(\fR\x03fit\x12\x1b\n" +
 	"\treduce_ns\x18\x0f \x01(\x03R\breduceNs\x12!\n" +
-	"\freduce_bytes\x18\x10 \x01(\x03R\vreduceBytesJ\x04\b\v\x10\fJ\x04\b\r\x10\x0e\"\x87\x01\n" +
+	"\freduce_bytes\x18\x10 \x01(\x03R\vreduceBytesJ\x04\b\v\x10\fJ\x04\b\r\x10\x0eJ\x04\b\x0e\x10\x0f\"\x87\x01\n" +
 	"\bProgress\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +

@@ -2,8 +2,10 @@ package leader
 
 import (
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 
@@ -50,6 +52,21 @@ func TestLateChunkIsReassignedAfterCachedResults(t *testing.T) {
 	late.since = late.since.Add(-2 * stragglerGrace)
 	e.evaluate()
 	assert.Equal(t, []int{1}, e.awaitedFrom(idle))
+}
+
+func TestLateSpareEvaluatesNoMore(t *testing.T) {
+	f := newEvaluatingFleet(t, 2)
+	f.connect(2, f.ready("n"))
+	spare := f.sessions[2]
+	e := f.leader.run.eval
+	require.Contains(t, e.evaluators(), spare)
+
+	f.answerChunk(f.sessions[0])
+	e.release(f.sessions[1])
+	e.sendChunk(spare, 1)
+	e.chunks[1].holders[0].since = time.Now().Add(-time.Hour)
+	e.reassignLateChunks(nil, nil)
+	assert.NotContains(t, e.evaluators(), spare)
 }
 
 // awaitedFrom returns the missing chunks that w holds.

@@ -225,17 +225,22 @@ func (g *generation) updateWorkerStats(step *stepProgress) {
 		if len(r.shard) > 0 {
 			r.worker.RecordLag(r.computedAt.Sub(first))
 		}
-		r.worker.ScheduleMeasurement(r.report.GradientCost != 0, !r.measured)
+		if r.report.GradientCost == 0 {
+			r.worker.RecordIdleStep()
+		}
 	}
 
 	g.workers.RecordStep(g.ranks)
 }
 
+// ranksToMeasure returns the ranks that are being tried again, and have no work in flight yet. More
+// than one micro-batch would delay several steps if the worker is still slow.
 func (g *generation) ranksToMeasure() map[int]bool {
 	list := map[int]bool{}
-	for r, w := range g.ranks {
-		if w.MeasurementDue() {
-			list[r] = true
+	for rank, w := range g.ranks {
+		hasWork := func(step *stepProgress) bool { return len(step.ranks[rank].shard) > 0 }
+		if w.Retrying && !slices.ContainsFunc(g.steps, hasWork) {
+			list[rank] = true
 		}
 	}
 	return list

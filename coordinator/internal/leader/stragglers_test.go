@@ -148,3 +148,17 @@ func TestTransfersExtendDeadlinesForALimitedTime(t *testing.T) {
 		assert.Equalf(t, test.suspended, slices.ContainsFunc(f.sessions, isSuspended), "after %v", test.waited)
 	}
 }
+
+// Several steps are in flight, and each would wait for a worker that is still slow.
+func TestRetriedWorkerGetsOneMicroBatch(t *testing.T) {
+	f := newFleet(t, 2)
+	slow := f.sessions[1]
+	f.sessions[0].Measure(1000, time.Second)
+	slow.Measure(1, time.Second)
+	slow.Retrying = true
+	f.leader.run.endGeneration(retired, errors.New("the test starts again"))
+	f.ensureGeneration()
+
+	assert.Len(t, f.nextPlan(slow).Shard, 1)
+	assert.Empty(t, f.nextPlan(slow).Shard)
+}

@@ -1,7 +1,6 @@
 package selection
 
 import (
-	"log/slog"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -9,7 +8,6 @@ import (
 
 	"github.com/stretchr/testify/assert"
 
-	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/internal/steptime"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
 )
@@ -63,7 +61,7 @@ func (c *cluster) setSpeed(name rune, times ...time.Duration) {
 
 func (c *cluster) makeIdle(name rune) {
 	for !c.worker(name).IsIdle() {
-		c.worker(name).ScheduleMeasurement(false, false)
+		c.worker(name).RecordIdleStep()
 	}
 }
 
@@ -91,15 +89,12 @@ func (c *cluster) regrouped() string {
 	return c.formed()
 }
 
-// stepsWith runs steps and returns those whose decision matches. It completes trials at once.
+// stepsWith runs steps and returns those whose decision matches.
 func (c *cluster) stepsWith(matches func(Decision) bool, allReduces ...time.Duration) (steps []int) {
 	for i, allReduce := range allReduces {
 		d := c.step(allReduce)
 		if matches(d) {
 			steps = append(steps, i+1)
-		}
-		for _, w := range d.Measure.Trials {
-			c.RecordTrial(w)
 		}
 	}
 	return steps
@@ -110,8 +105,7 @@ func times(n int, d time.Duration) []time.Duration { return slices.Repeat([]time
 func regroups(d Decision) bool   { return d.Regroup != "" }
 func abandons(d Decision) bool   { return d.Abandon }
 func remeasures(d Decision) bool { return d.Measure.Stale != nil }
-func tries(d Decision) bool      { return d.Measure.Trials != nil }
-func wakes(d Decision) bool      { return d.Measure.Idle != nil }
+func retries(d Decision) bool    { return d.Measure.Retry != nil }
 
 var noSteps []int
 
@@ -147,19 +141,18 @@ func TestRulesForMissingAndNoisyMeasurements(t *testing.T) {
 			c.setSpeed('b', 150*ms, 450*ms, 450*ms)
 			return c.described('c').MicroBatch
 		}, 150 * ms},
-		{"a review waits for the members' links", func() any {
-			c := newCluster(2, alike(2, machine{unmeasured: true})...)
-			c.connect("a", "b", 1, lan)
-			c.start(2, steptime.Direct)
-			return c.stepsWith(regroups, times(10, ms)...)
-		}, noSteps},
+		{"a worker that is tried again is assumed to have recovered", func() any {
+			c := running(3, 2, machine{}, machine{}, machine{slowdown: 10})
+			c.worker('c').Retrying = true
+			return c.described('c').MicroBatch
+		}, 300 * ms},
 	})
 }
 
 func TestRulesForFormingAGroup(t *testing.T) {
 	checkRules(t, []rule{
 		{"a failure keeps the other members", func() any {
-			return running(3, 3, machine{}, machine{}, machine{link: narrow}).formedWithoutFirst()
+			return running(3, 3, machine{}, machine{}, machine{link: distant}).formedWithoutFirst()
 		}, "bc"},
 		{"a replacement needs only one sample of its link", func() any {
 			c := running(2, 2, machine{}, machine{}, machine{unmeasured: true})
@@ -176,9 +169,6 @@ func TestRulesForFormingAGroup(t *testing.T) {
 			c.connect("b", "a", 1, lan)
 			return c.stepsWith(regroups, times(10, 0)...)
 		}, noSteps},
-		{"a spare needs no trial before the first step", func() any {
-			return running(2, 1, machine{}, machine{untried: true}).regrouped()
-		}, "ab"},
 		{"a group below the minimum takes any worker", func() any {
 			c := running(2, 1, machine{}, machine{unmeasured: true})
 			c.in.MinWorkers = 2
@@ -203,18 +193,6 @@ func TestRulesForChangingTheGroup(t *testing.T) {
 	checkRules(t, []rule{
 		{"a removed worker returns only if the gain lasts", func() any {
 			return demoted(3, machine{}).stepsWith(regroups, times(20, ms)...)
-		}, []int{4}},
-		{"it returns at once if it has recovered", func() any {
-			c := demoted(3, machine{slowdown: 10})
-			c.setSpeed('c', 300*ms)
-			c.RecordTrial(c.worker('c'))
-			return c.regrouped()
-		}, "abc"},
-		{"it has not recovered at half the speed", func() any {
-			c := demoted(12, machine{slowdown: 10})
-			c.setSpeed('c', 600*ms)
-			c.RecordTrial(c.worker('c'))
-			return c.stepsWith(regroups, times(20, ms)...)
 		}, []int{4}},
 		{"it also returns without a gain", func() any {
 			return demoted(4, machine{}).stepsWith(regroups, times(20, ms)...)
@@ -248,106 +226,85 @@ func TestRulesForChangingTheGroup(t *testing.T) {
 }
 
 // congested returns a group on a LAN whose all-reduce has become slow, and whose links have
-// therefore been discarded. Each worker knows that a measurement usually takes 10 ms.
-func congested(members int) (*cluster, *tracker.Tracker) {
+// therefore been discarded.
+func congested(members int) *cluster {
 	c := running(members, members, make([]machine, members)...)
-	workers := tracker.New(slog.New(slog.DiscardHandler))
-	for _, w := range c.in.Available {
-		w.Outbox = make(chan *coordpb.CoordinatorMessage, 8)
-	}
-	for _, w := range c.in.Available[1:] {
-		w.RefreshLink()
-		workers.MeasureLinks(time.Now(), []*tracker.Worker{w}, c.in.Available[:1])
-		time.Sleep(10 * ms)
-		workers.RecordLink(w, &coordpb.LinkReport{PeerId: "a", Up: lan.Up, Down: lan.Down})
-	}
-
-	c.step(time.Second)
+	c.stepsWith(remeasures, times(warmupSteps, time.Second)...)
 	for _, w := range c.step(time.Second).Measure.Stale {
 		w.ForgetLinks()
 	}
-	return c, workers
+	return c
 }
 
-// twoSites returns a congested group whose workers d and e turn out to be far from the others.
-func twoSites(samples int) *cluster {
-	c, _ := congested(5)
+// twoSites returns a congested group whose workers d and e turn out to be far from the others. Only
+// d has been measured against the first member.
+func twoSites() *cluster {
+	c := congested(5)
 	c.connect("abc", "abc", 2, lan)
 	c.connect("d", "e", 2, lan)
-	c.connect("abc", "de", samples, distant)
+	c.connect("a", "d", 1, distant)
+	c.connect("b", "e", 1, distant)
 	return c
 }
 
 func TestRulesForSlowAllReduces(t *testing.T) {
-	spike := func(c *cluster, at int) []int {
-		return c.stepsWith(remeasures, append(times(at-1, 80*ms), time.Second)...)
+	pair := func(allReduces ...time.Duration) []int {
+		c := running(2, 2, machine{}, machine{})
+		c.in.MinWorkers = 2
+		return c.stepsWith(remeasures, allReduces...)
 	}
-	far := machine{link: wan}
 
 	checkRules(t, []rule{
-		{"several have the links measured again, but rarely", func() any {
-			return running(2, 2, machine{}, machine{}).stepsWith(remeasures, times(200, time.Second)...)
-		}, []int{2, 130}},
-		{"so does a change of their time", func() any {
-			allReduces := slices.Concat(times(10, time.Second), times(10, 3*time.Second), times(10, time.Second))
-			return running(2, 2, machine{}, machine{}).stepsWith(remeasures, allReduces...)
-		}, []int{2, 12, 21}},
-		{"one suffices on a WAN", func() any { return spike(running(2, 2, far, far), 20) }, []int{20}},
-		{"but not on a LAN", func() any {
-			return running(2, 2, machine{}, machine{}).stepsWith(remeasures, append(times(19, ms), time.Second)...)
+		{"they have the links measured again, but rarely", func() any {
+			return pair(times(60, time.Second)...)
+		}, []int{3, 27, 51}},
+		{"a very slow one suffices", func() any { return pair(append(times(19, ms), time.Second)...) }, []int{20}},
+		{"jitter does not", func() any { return pair(append(times(19, ms), 300*ms)...) }, noSteps},
+		{"nor do links that explain them", func() any {
+			return running(2, 2, machine{link: wan}, machine{link: wan}).stepsWith(remeasures, times(20, 150*ms)...)
 		}, noSteps},
-		{"nor at the start of a group", func() any { return spike(running(2, 2, far, far), 2) }, noSteps},
-		{"nor with a large state", func() any {
-			c := running(2, 2, far, far)
-			c.cfg.StateSize = 1 << 20
-			return spike(c, 20)
+		{"measurements in progress are not discarded", func() any {
+			return congested(3).stepsWith(remeasures, times(60, time.Second)...)
 		}, noSteps},
+		{"the members are measured first", func() any {
+			c := newCluster(2, make([]machine, 3)...)
+			c.Start(c.in, Group{Members: c.in.Available[1:]})
+			return names(c.Review(c.in).Measure.Links.Of)
+		}, "bca"},
 
-		{"one sample that confirms them changes the group at once", func() any {
-			c, _ := congested(4)
-			c.connect("abc", "abc", 2, lan)
-			c.connect("d", "a", 1, distant)
-			return c.regrouped()
-		}, "abc"},
-		{"the member with the slow link may wait least in them", func() any {
-			c, _ := congested(4)
-			c.RecordStep(1200, Timing{Step: 5300 * ms, Compute: 300 * ms, AllReduce: 10 * ms})
-			c.connect("abc", "abc", 2, lan)
-			c.connect("d", "a", 2, narrow)
-			return c.regrouped()
-		}, "abc"},
-		{"an overdue measurement explains them", func() any {
-			c, workers := congested(2)
-			workers.MeasureLinks(c.in.Now, c.in.Available, c.in.Available)
-			c.step(time.Second)
-			return c.regrouped()
+		{"if good links do not explain them, all are measured against the first member", func() any {
+			return names(twoSites().step(time.Second).Measure.Links.To)
 		}, "a"},
-		{"it does so while a second one is in progress", func() any {
-			c, workers := congested(4)
-			c.connect("abc", "abc", 2, lan)
-			workers.MeasureLinks(c.in.Now, c.in.Available[3:], c.in.Available)
-			c.step(time.Second)
-			workers.MeasureLinks(c.in.Now, c.in.Available[3:], c.in.Available)
-			return c.regrouped()
+		{"only its site remains", func() any {
+			c := twoSites()
+			c.stepsWith(regroups, times(10, time.Second)...)
+			return c.formed()
 		}, "abc"},
-
-		{"if good links do not explain them, one site remains", func() any { return twoSites(2).regrouped() }, "abc"},
-		{"that needs two samples of each link to the site", func() any { return twoSites(1).regrouped() }, ""},
-		{"links are measured to the member whose worst link is best", func() any {
-			c, _ := congested(4)
-			c.connect("abcd", "bc", 2, lan)
-			c.connect("a", "d", 2, distant)
-			return names(c.Review(c.in).Measure.Links[1].To)
-		}, "b"},
+		{"that ends when it leaves", func() any {
+			c := twoSites()
+			c.step(time.Second)
+			c.Start(c.in, Group{Members: c.in.Available[1:3]})
+			return names(c.Review(c.in).Measure.Links.To)
+		}, "bc"},
 	})
 }
 
+// retriesAfterReturn returns the steps after which a slow spare is tried again, once it has been a
+// member with the given slowdown.
+func retriesAfterReturn(slowdown time.Duration) []int {
+	c := running(2, 2, machine{}, machine{}, machine{slowdown: 10})
+	c.stepsWith(retries, times(35, ms)...)
+	c.start(3, steptime.Ring)
+	c.setSpeed('c', slowdown*300*ms)
+	c.step(ms)
+	c.start(2, steptime.Ring)
+	return c.stepsWith(retries, times(80, ms)...)
+}
+
 func TestRulesForUnusedWorkers(t *testing.T) {
-	idleChecks := func(slowdown time.Duration) []int {
-		c := running(2, 2, machine{}, machine{slowdown: slowdown})
-		c.in.MinWorkers = 2
-		c.makeIdle('b')
-		return c.stepsWith(wakes, times(210, ms)...)
+	// A step takes 301 ms, so 34 of them exceed the first backoff.
+	retriesOf := func(spare machine) []int {
+		return running(2, 2, machine{}, machine{}, spare).stepsWith(retries, times(700, ms)...)
 	}
 	canEvaluate := func(spare machine, hasState bool, left time.Duration) bool {
 		c := running(2, 2, machine{}, machine{}, spare)
@@ -355,25 +312,26 @@ func TestRulesForUnusedWorkers(t *testing.T) {
 	}
 
 	checkRules(t, []rule{
-		{"an idle member gets work", func() any { return idleChecks(2) }, []int{102, 204}},
-		{"less often if steps would wait for it", func() any { return idleChecks(10) }, []int{170}},
-		{"a removed worker has fewer trials", func() any {
-			return demoted(2, machine{}).stepsWith(tries, times(30, ms)...)
-		}, []int{1, 5, 21}},
-		{"a late spare has one at once", func() any {
-			c := running(2, 2, make([]machine, 3)...)
-			c.stepsWith(tries, times(10, ms)...)
-			c.RecordLate(c.worker('c'))
-			return c.stepsWith(tries, ms)
-		}, []int{1}},
-		{"trials need a step in flight", func() any {
-			c := running(2, 2, make([]machine, 3)...)
-			c.in.InFlight = 0
-			return c.stepsWith(tries, ms)
-		}, noSteps},
-		{"and a group that continues", func() any {
-			return running(3, 2, make([]machine, 3)...).stepsWith(tries, ms)
-		}, noSteps},
+		{"a spare is tried again after a growing backoff", func() any {
+			return retriesOf(machine{link: narrow})
+		}, []int{35, 102, 202, 302, 402, 502, 602}},
+		{"it grows further if a step would wait for the spare", func() any {
+			return retriesOf(machine{slowdown: 10})
+		}, []int{35, 102, 235, 460, 685}},
+		{"an idle member is tried again too", func() any {
+			c := running(2, 2, machine{}, machine{slowdown: 10})
+			c.in.MinWorkers = 2
+			c.makeIdle('b')
+			return c.stepsWith(retries, times(40, ms)...)
+		}, []int{35}},
+		{"a slow spare then joins at once", func() any {
+			c := demoted(3, machine{slowdown: 10})
+			c.stepsWith(retries, times(35, ms)...)
+			c.worker('c').Retrying = true
+			return c.regrouped()
+		}, "abc"},
+		{"its backoff continues if it is still slow", func() any { return retriesAfterReturn(10) }, []int{68}},
+		{"and restarts if it has recovered", func() any { return retriesAfterReturn(1) }, []int{35}},
 
 		{"a nearby spare evaluates", func() any { return canEvaluate(machine{link: wan}, false, 0) }, true},
 		{"a slow one does not", func() any { return canEvaluate(machine{slowdown: 3}, true, time.Hour) }, false},

@@ -118,14 +118,14 @@ func TestFirstGroupWaitsForLinks(t *testing.T) {
 	}{{false, 2900 * ms, false}, {false, 3000 * ms, true}, {true, 900 * ms, false}, {true, 1000 * ms, true}} {
 		c := newCluster(2, machine{}, machine{unmeasured: true})
 		c.cfg.Resumed = test.resumed
-		assert.Equal(t, []Links{{Of: c.in.Available, To: c.in.Available}}, c.Form(c.in).Measure.Links)
+		assert.Equal(t, Links{Of: c.in.Available, To: c.in.Available}, c.Form(c.in).Measure.Links)
 
 		c.in.Now = c.in.Now.Add(test.waited)
 		assert.Equalf(t, test.formed, c.Form(c.in).Group != nil, "%+v", test)
 	}
 }
 
-func TestSpareReplacesAFailedMemberWithoutATrial(t *testing.T) {
+func TestSpareReplacesAFailedMember(t *testing.T) {
 	c := newCluster(2, machine{}, machine{}, machine{untried: true})
 	c.Start(c.in, *c.Form(c.in).Group)
 	c.step(ms)
@@ -147,17 +147,13 @@ func TestReview(t *testing.T) {
 		next   string
 	}{
 		"the best group":     {machines: make([]machine, 4), members: 4, steps: never},
-		"an untried spare":   {machines: []machine{{}, {untried: true}}, members: 1, steps: never},
 		"a slow spare":       {machines: []machine{{}, {}, {slowdown: 10}}, members: 2, steps: never},
 		"a spare's bad link": {machines: []machine{{}, {}, {link: narrow}}, members: 2, steps: never},
 		"a useful newcomer": {
-			machines: make([]machine, 3), members: 2,
+			machines: []machine{{}, {}, {untried: true}}, members: 2,
 			steps: 1, reason: "^a worker is joining$", next: "abc",
 		},
-		"a bad measurement that the all-reduce refutes": {
-			machines: []machine{{}, {}, {}, {link: distant}}, members: 4, steps: never,
-		},
-		"a bad measurement that the all-reduce confirms": {
+		"a member's bad link": {
 			machines: []machine{{}, {}, {}, {link: distant}}, members: 4, allReduce: time.Second,
 			steps: 4, reason: "^a group of 3 with the ring all-reduce should take 600ms per step", next: "abc",
 		},
@@ -202,53 +198,6 @@ func TestWorkersJoinTogether(t *testing.T) {
 	assert.Equal(t, "abcd", names(c.Form(c.in).Group.Members))
 }
 
-func TestTrials(t *testing.T) {
-	for name, test := range map[string]struct {
-		spare machine
-		want  []int // The steps after which it has a trial.
-	}{
-		"a surplus worker":   {machine{}, []int{1, 2, 6, 22, 86}},
-		"a slow worker":      {machine{slowdown: 10}, []int{1, 2, 6, 22, 34, 68}},
-		"an unmeasured link": {machine{unmeasured: true}, nil},
-		"an unusable link":   {machine{link: narrow}, nil},
-	} {
-		t.Run(name, func(t *testing.T) {
-			c := newCluster(2, machine{}, machine{}, test.spare)
-			c.start(2, steptime.Ring)
-			var got []int
-			for step := 1; step <= 100; step++ {
-				for _, w := range c.step(ms).Measure.Trials {
-					got = append(got, step)
-					c.RecordTrial(w)
-				}
-			}
-			assert.Equal(t, test.want, got)
-		})
-	}
-}
-
-func TestLinksOfSparesAreRefreshed(t *testing.T) {
-	for name, test := range map[string]struct {
-		spare machine
-		want  []string // The spares in each refresh of a minute.
-	}{
-		"surplus workers take turns":     {machine{}, []string{"d", "c"}},
-		"slow links are always included": {machine{link: narrow}, []string{"cd", "cd", "cd", "cd", "cd", "cd"}},
-	} {
-		t.Run(name, func(t *testing.T) {
-			c := newCluster(2, machine{}, machine{}, test.spare, test.spare)
-			c.start(2, steptime.Ring)
-			var got []string
-			for range 210 {
-				if refresh := c.step(ms).Measure.Refresh; refresh != nil {
-					got = append(got, names(refresh))
-				}
-			}
-			assert.Equal(t, test.want, got)
-		})
-	}
-}
-
 func TestWhySpare(t *testing.T) {
 	for _, test := range []struct {
 		microBatches int
@@ -259,7 +208,6 @@ func TestWhySpare(t *testing.T) {
 		{2, machine{slowdown: 10}, `^it computes 10.0 times slower than the group$`},
 		{2, machine{link: narrow}, `^its link \(40.0 ms round trip, 0.1 Mbit/s up, 10.0 Mbit/s down\) would add`},
 		{3, machine{unmeasured: true}, `^its link is being measured$`},
-		{3, machine{untried: true}, `^its speed is being measured$`},
 		{3, machine{}, `^it joins after the next commit$`},
 	} {
 		c := newCluster(test.microBatches, machine{}, machine{}, test.spare)
@@ -286,22 +234,4 @@ func TestBottleneck(t *testing.T) {
 		c.RecordStep(600, test.took)
 		assert.Regexp(t, test.want, c.Bottleneck())
 	}
-}
-
-// Jitter must not keep a WAN busy with measurements.
-func TestSuddenWaitsRemeasureRarely(t *testing.T) {
-	c := newCluster(2, machine{link: wan}, machine{link: wan})
-	c.start(2, steptime.Ring)
-
-	var remeasured []int
-	for step := 1; step <= 300; step++ {
-		allReduce := 80 * ms
-		if step%20 == 0 {
-			allReduce = time.Second
-		}
-		if c.step(allReduce).Measure.Stale != nil {
-			remeasured = append(remeasured, step)
-		}
-	}
-	assert.Equal(t, []int{20, 160, 300}, remeasured)
 }

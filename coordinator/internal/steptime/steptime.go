@@ -92,7 +92,7 @@ func AllReduceTime(size int, group []Worker, algorithm Algorithm) time.Duration 
 	}
 
 	laps := 2 * float64(n-1) / float64(n)
-	bytes := AllReduceBytes(size, n)
+	bytes := allReduceBytes(size, n)
 	var transfer, longestRoundTrip, lap time.Duration
 	for i, w := range group {
 		next := group[(i+1)%n]
@@ -108,9 +108,9 @@ func AllReduceTime(size int, group []Worker, algorithm Algorithm) time.Duration 
 	return latency + transfer + time.Duration(2*(n-1))*messageTime
 }
 
-// AllReduceBytes returns the bytes that each of n workers sends, and receives, in the all-reduce of
+// allReduceBytes returns the bytes that each of n workers sends, and receives, in the all-reduce of
 // a vector of the given size.
-func AllReduceBytes(size, n int) float64 {
+func allReduceBytes(size, n int) float64 {
 	return 2 * float64(n-1) / float64(n) * float64(size)
 }
 

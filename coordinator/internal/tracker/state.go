@@ -69,7 +69,6 @@ func (w *Worker) Resume(m *coordpb.Suspended) bool {
 		return false
 	}
 
-	w.measureAfter = 1
 	w.state = Ready
 	if w.reason != "" {
 		w.state = Unreachable
@@ -82,5 +81,6 @@ func (w *Worker) Resume(m *coordpb.Suspended) bool {
 		w.Provisional = true
 	}
 
+	w.Retrying = true // A pause says little about the worker's speed afterward.
 	return true
 }

@@ -11,7 +11,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/coordinator/internal/steptime"
 )
 
 func testWorker(id, host, addr string) *Worker {
@@ -301,29 +300,11 @@ func TestClaimedID(t *testing.T) {
 	assert.Same(t, second, replaced, "a reconnect")
 }
 
-func TestDelaysMeasurement(t *testing.T) {
-	tr := New(slog.New(slog.DiscardHandler))
-	var group []*Worker
-	for _, id := range []string{"slow", "fast", "other"} {
-		w := testWorker(id, id, id+":1")
-		w.linkTime = time.Second
-		group = append(group, w)
-	}
-	slow := group[0]
-	fast := group[1]
-	other := group[2]
-	peers := PeersOf(group)
-
-	start := time.Unix(0, 0)
-	late := start.Add(3 * time.Second)
-	tr.MeasureLinks(start, []*Worker{slow}, []*Worker{fast})
-	assert.False(t, slow.DelaysMeasurement(late, peers), "either end may be the cause")
-
-	fast.AddLinkSample(other, steptime.Link{Up: 1e9, Down: 1e9})
-	assert.False(t, slow.DelaysMeasurement(start, peers), "the measurement is not overdue yet")
-
-	tr.MeasureLinks(late, []*Worker{slow}, []*Worker{other})
-	require.False(t, slow.LinkOverdue(late), "its second measurement has just begun")
-	assert.True(t, slow.DelaysMeasurement(late, peers))
-	assert.False(t, fast.DelaysMeasurement(late, peers))
+func TestRetryReplacesSpeed(t *testing.T) {
+	var p Throughput
+	p.Measure(100, 10*time.Second)
+	p.Retrying = true
+	p.Measure(100, time.Second)
+	assert.Equal(t, 100.0, p.Speed)
+	assert.False(t, p.Retrying)
 }

@@ -22,7 +22,7 @@ import (
 
 // After the last repair, recoveredShare of the throughput must return within recoveryTime or
 // recoverySteps, whichever is longer.
-const recoveredShare, recoveryTime, recoverySteps = 0.9, 45 * time.Second, 5
+const recoveredShare, recoveryTime, recoverySteps = 0.9, 45 * time.Second, 10
 
 // recoveryAfter returns the time and the steps from a repair to the first of five steps that reach
 // recoveredShare of the throughput that the given step time implies. commits holds the time of each
@@ -72,7 +72,7 @@ func TestCapacityReturns(t *testing.T) {
 		"a slow worker":          {workers: 2, steps: 300, faults: onWorkers(slowdown, 2, 2)},
 		"a slow required worker": {workers: 2, minNodes: 2, steps: 300, faults: onWorkers(slowdown, 2, 2)},
 		"long steps": {
-			workers: 3, steps: 32, exampleTime: func(string) time.Duration { return 20 * time.Second },
+			workers: 3, steps: 36, exampleTime: func(string) time.Duration { return 20 * time.Second },
 			faults: []Fault{{At: 150 * time.Second, For: 500 * time.Second, Kind: SlowCompute, Host: "w3", Count: 4}},
 		},
 	} {
@@ -92,16 +92,16 @@ func TestCapacityReturns(t *testing.T) {
 	}
 }
 
-// A step is slow if it takes half as long again as one without the degraded worker. On a WAN, the
-// first slow step starts the measurements, and two more can complete before they blame the link.
-func TestDegradedLinkCostsThreeSteps(t *testing.T) {
+// A step is slow if it takes half as long again as one without the degraded worker. Several complete
+// while the slow link is measured and the hysteresis collects its evidence.
+func TestDegradedLinkCostsFewSteps(t *testing.T) {
 	testutil.Extended(t)
 	for _, workers := range []int{3, 4, 8} {
 		for _, kbit := range []int{50, 200, 800} {
 			for _, roundTrip := range []time.Duration{0, 40 * time.Millisecond} {
 				t.Run(fmt.Sprint(workers, " workers, ", kbit, " kbit, ", roundTrip), func(t *testing.T) {
 					f := Fault{At: 9 * time.Second, For: time.Hour, Kind: NarrowLink, Host: "w2", Count: kbit}
-					s := site{workers: workers, batch: workers, steps: 45, roundTrip: roundTrip, faults: []Fault{f}}
+					s := site{workers: workers, batch: workers, steps: 50, roundTrip: roundTrip, faults: []Fault{f}}
 					run := s.run(t)
 					without := (2*exampleTime + roundTrip).Seconds()
 					slow := 0
@@ -110,8 +110,8 @@ func TestDegradedLinkCostsThreeSteps(t *testing.T) {
 							slow++
 						}
 					}
-					assert.LessOrEqual(t, slow, 3)
-					assert.Less(t, run.stepTime(40), 1.05*without)
+					assert.LessOrEqual(t, slow, 10)
+					assert.Less(t, run.stepTime(45), 1.05*without)
 				})
 			}
 		}

@@ -204,17 +204,27 @@ var handicaps = map[string]func(s *site, host string){
 	},
 }
 
-// A worker that joins late and cannot help never enters the group, so it delays no step.
-func TestUselessNewcomerStaysASpare(t *testing.T) {
-	for name, handicap := range handicaps {
+// A worker that joins late over a link that cannot help never enters the group, so it delays no step.
+func TestDistantNewcomerStaysASpare(t *testing.T) {
+	for _, name := range []string{"1 Mbit", "300 ms away"} {
 		t.Run(name, func(t *testing.T) {
 			s := site{workers: 4, batch: 5, steps: 40, faults: []Fault{{At: 2 * time.Second, Kind: Join, Host: "w5"}}}
-			handicap(&s, "w5")
+			handicaps[name](&s, "w5")
 			run := s.run(t)
 			assert.Equal(t, 1, run.generations())
 			assert.Less(t, run.stepTime(1), 1.05*2*exampleTime.Seconds())
 		})
 	}
+}
+
+// Only a step shows a worker's speed, so a slow newcomer joins, and is tried again ever more rarely.
+func TestSlowNewcomerCostsLittle(t *testing.T) {
+	testutil.Extended(t)
+	s := site{workers: 4, batch: 5, steps: 400, faults: []Fault{{At: 2 * time.Second, Kind: Join, Host: "w5"}}}
+	handicaps["10 times slower"](&s, "w5")
+	run := s.run(t)
+	assert.Greater(t, run.lastStep["w5"], int64(100), "it has not been tried again")
+	assert.Less(t, run.stepTime(100), 1.06*2*exampleTime.Seconds())
 }
 
 // A worker that is there from the start and cannot help is replaced within 20 steps.

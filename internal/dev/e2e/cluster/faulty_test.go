@@ -104,7 +104,6 @@ func TestStuckWorkerIsSuspended(t *testing.T) {
 
 	times := map[call]int{}
 	for x := range seen {
-		// In other steps, a spare may duplicate work to measure its speed.
 		times[x]++
 		if times[x] > 1 {
 			assert.NotEqual(t, inFlight, x.prompt, "an example of the step in flight is computed twice")
