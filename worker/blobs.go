@@ -38,7 +38,6 @@ func (t *trainer) fetchState(
 		return fetched, fmt.Errorf("state after step %d, want step %d", t.state.Step, step)
 	}
 
-	t.resumedAfter = step
 	t.work = shardWork{}
 	t.contributions.dropThrough(step)
 	return fetched, nil

@@ -4,8 +4,6 @@ import (
 	"context"
 	"net"
 
-	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/internal/injected"
 	"github.com/dptune/dpt/internal/net/dial"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/tiny"
@@ -74,16 +72,4 @@ func (w *worker) open(dir string) (Backbone, error) {
 		return nil, err // Returning b would produce a non-nil interface.
 	}
 	return b, nil
-}
-
-// injectBugs corrupts the update that has just been applied if the simulation has enabled a bug. It
-// does nothing without the build tag injectbugs.
-func (t *trainer) injectBugs(kind stepKind, r *coordpb.Report) {
-	if injected.Enabled(injected.SkipDigestComparison) && t.workerID == "w2" && t.state.Step == 4 {
-		t.state.Params[0]++
-	}
-	if injected.Enabled(injected.ApplyStepTwice) && t.state.Step == t.resumedAfter+1 && t.state.Step > 1 {
-		t.state.Step--
-		_ = kind.update(r) // The same update has just succeeded.
-	}
 }

@@ -101,7 +101,7 @@ func (t *trainer) step(ctx context.Context, io stepIO, p *coordpb.Plan) (*coordp
 	if err := kind.update(r); err != nil {
 		return nil, &dataError{err: err, step: p.Step}
 	}
-	t.injectBugs(kind, r)
+	t.bugs.afterUpdate(t, kind, r)
 	t.mark(afterUpdate)
 
 	// A blob is stored before the report is sent, because the leader evicts a worker that reports a
