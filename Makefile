@@ -110,8 +110,8 @@ release_version = $(or $(VERSION),$(word 2,$(shell grep -m 1 '^.. ' CHANGELOG.md
 release_revision = $(or $(REVISION),$(shell git rev-parse HEAD))
 
 .PHONY: release
-release: ## Build archives, wheels, packages, manifests and an SBOM in dist/ (VERSION, IMAGE, MACOS_PROGRAM).
-	VERSION='$(release_version)' REVISION='$(release_revision)' IMAGE='$(IMAGE)' \
+release: ## Build archives, wheels, packages and an SBOM in dist/ (VERSION, MACOS_PROGRAM).
+	VERSION='$(release_version)' REVISION='$(release_revision)' \
 	  MACOS_PROGRAM='$(MACOS_PROGRAM)' deploy/release/release.sh
 
 .PHONY: release-macos

@@ -1,31 +1,31 @@
-# A queue on one machine: a coordinator, and a worker that uses all cores.
+# One run on one machine: a coordinator, and a worker that uses all cores. Set the job's flags below.
 #
 #     export DPT_SECRET=$(openssl rand -hex 32)
 #     export DPT_TOKEN=$(bin/dpt token generate)
 #     docker compose -f deploy/docker-compose.yaml up --detach
-#     bin/dpt submit --name cb-1 --task cb --steps 60 --eval-every 20 --max-target-length 8
-#     bin/dpt status        # or bin/dpt dashboard
+#     bin/dpt wait --fetch result
+#     docker compose -f deploy/docker-compose.yaml down     # Add --volumes to delete the run too.
 #
-# Commands in another shell need the same variables. Starting with new values keeps the jobs.
-#
-# A queue has no end, so its processes wait indefinitely and restart after every exit code.
+# For your own data, add a volume such as ./data:/data:ro to the coordinator.
 name: dpt
 services:
   coordinator:
-    image: dpt:dev
+    image: dpt:0.8.0
     build:
       context: ..
       dockerfile: deploy/image/Dockerfile
       target: cpu
-    entrypoint: [dpt-coord]
-    command:
-      - --serve
+    entrypoint:
+      - dpt-coord
+      - --stay
       - --listen=0.0.0.0:7070
-      - --out=/var/lib/dpt/runs
-      - --data-dir=/var/lib/dpt/state
-      - --data-root=/var/lib/dpt/data
+      - --out=/var/lib/dpt/run
       - --http=0.0.0.0:9090
       - --http-plain
+    # These flags of the job train the embedded toy model.
+    command:
+      - --task=cb
+      - --steps=20
     environment:
       DPT_SECRET: ${DPT_SECRET:?set it to the output of openssl rand -hex 32}
       DPT_TOKEN: &token ${DPT_TOKEN:?set it to the output of dpt token generate}
@@ -39,7 +39,7 @@ services:
     tmpfs: [/tmp]
     restart: unless-stopped
   worker:
-    image: dpt:dev
+    image: dpt:0.8.0
     # The coordinator's service builds the image.
     pull_policy: never
     depends_on: [coordinator]
@@ -50,6 +50,6 @@ services:
       DPT_TOKEN: *token
     read_only: true
     tmpfs: [/tmp]
-    restart: unless-stopped
+    restart: on-failure:3
 volumes:
   state: {}

@@ -284,13 +284,15 @@ func TestTokenGrantsOnlyWorkerRole(t *testing.T) {
 		anonymous: codes.Unauthenticated, member: codes.PermissionDenied,
 	} {
 		_, createErr := coordpb.NewTokensClient(conn).Create(t.Context(), &coordpb.CreateToken{TtlSeconds: 1})
-		files, filesErr := coordpb.NewJobServiceClient(conn).Files(t.Context(), &coordpb.ListFiles{})
-		if filesErr == nil {
-			_, filesErr = files.Recv()
-		}
+		_, addErr := coordpb.NewReplicasClient(conn).Add(t.Context(), &coordpb.AddReplica{})
 		assert.Equal(t, want, status.Code(createErr))
-		assert.Equal(t, want, status.Code(filesErr))
+		assert.Equal(t, want, status.Code(addErr))
 	}
+
+	_, err = anonymous.Status(t.Context())
+	assert.Equal(t, codes.Unauthenticated, status.Code(err))
+	_, err = member.Status(t.Context())
+	assert.NoError(t, err, "a worker's token may watch the job")
 }
 
 func TestJoinsAreRateLimited(t *testing.T) {

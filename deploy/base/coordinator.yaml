@@ -1,19 +1,15 @@
-# dpt-coord resolves to all replicas, and dpt-coord-0.dpt-coord to the first.
+# The name of the Service resolves to all replicas of the coordinator.
 apiVersion: v1
 kind: Service
 metadata:
-  name: dpt-coord
+  name: dpt
   labels:
-    app.kubernetes.io/name: dpt
-    app.kubernetes.io/instance: queue
     app.kubernetes.io/component: coordinator
 spec:
   clusterIP: None
   # Replicas must find each other before any of them is ready.
   publishNotReadyAddresses: true
   selector:
-    app.kubernetes.io/name: dpt
-    app.kubernetes.io/instance: queue
     app.kubernetes.io/component: coordinator
   ports:
     - name: workers
@@ -26,24 +22,18 @@ kind: StatefulSet
 metadata:
   name: dpt-coord
   labels:
-    app.kubernetes.io/name: dpt
-    app.kubernetes.io/instance: queue
     app.kubernetes.io/component: coordinator
 spec:
-  serviceName: dpt-coord
+  serviceName: dpt
   replicas: 1
   # No replica becomes ready until a majority is running.
   podManagementPolicy: Parallel
   selector:
     matchLabels:
-      app.kubernetes.io/name: dpt
-      app.kubernetes.io/instance: queue
       app.kubernetes.io/component: coordinator
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: dpt
-        app.kubernetes.io/instance: queue
         app.kubernetes.io/component: coordinator
     spec:
       automountServiceAccountToken: false
@@ -57,9 +47,27 @@ spec:
           type: RuntimeDefault
       containers:
         - name: coordinator
-          image: dpt:dev
-          command: [dpt-coord]
+          image: dpt:0.8.0
+          command:
+            - dpt-coord
+            - --stay
+            - --listen=0.0.0.0:7070
+            - --out=/var/lib/dpt/run
+            - --http=0.0.0.0:9090
+            - --http-plain
+          # An overlay replaces these flags of the job, which trains the embedded toy model. Without
+          # --nodes, the job starts with its first worker, and the others join it.
+          args:
+            - --task=cb
+            - --steps=60
+          # This optional Secret holds HF_TOKEN, HF_ENDPOINT or HTTPS_PROXY.
+          envFrom:
+            - secretRef: {name: dpt-hub, optional: true}
           env:
+            - name: RUN
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.labels['app.kubernetes.io/instance']
             - name: DPT_SECRET
               valueFrom:
                 secretKeyRef: {name: dpt, key: secret}
@@ -69,16 +77,6 @@ spec:
             # This is the cache for models downloaded from the Hugging Face Hub.
             - name: HF_HOME
               value: /var/lib/dpt/hub
-          # Without --nodes, a job starts with one worker, and the others join it.
-          args:
-            - --serve
-            - --listen=0.0.0.0:7070
-            - --out=/var/lib/dpt/runs
-            - --data-dir=/var/lib/dpt/state
-            - --http=0.0.0.0:9090
-            - --http-plain
-            - --log-format=json
-            - --data-root=/models,/var/lib/dpt/data,/var/lib/dpt/superglue
           ports:
             - name: workers
               containerPort: 7070
@@ -119,7 +117,7 @@ spec:
       volumes:
         - name: tmp
           emptyDir: {}
-  # The log and the results outlive the StatefulSet, though not the namespace.
+  # The log and the results outlive the StatefulSet.
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: Retain
     whenScaled: Retain

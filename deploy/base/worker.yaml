@@ -1,32 +1,39 @@
-# Workers are stateless and can be scaled while a job runs. Unlike a StatefulSet, a Deployment replaces
-# the pods of an unreachable node. Workers advertise their addresses, so they need no Service.
-apiVersion: apps/v1
-kind: Deployment
+# The workers hold their machines only while the job trains. They advertise their addresses, so they
+# need no Service.
+apiVersion: batch/v1
+kind: Job
 metadata:
   name: dpt-worker
   labels:
-    app.kubernetes.io/name: dpt
-    app.kubernetes.io/instance: queue
     app.kubernetes.io/component: worker
 spec:
-  # There is no count of replicas, because every kubectl apply would then undo your scaling.
-  strategy:
-    rollingUpdate:
-      # An update must not wait for a free GPU.
-      maxSurge: 0
-      maxUnavailable: 25%
-  selector:
-    matchLabels:
-      app.kubernetes.io/name: dpt
-      app.kubernetes.io/instance: queue
-      app.kubernetes.io/component: worker
+  # Both values are the number of workers. They may change together while the job trains.
+  parallelism: 1
+  completions: 1
+  completionMode: Indexed
+  # A worker that keeps failing is given up, and the others continue.
+  backoffLimitPerIndex: 3
+  # A worker exits with 0 only if the job has finished, so no other pod needs to start or end.
+  successPolicy:
+    rules:
+      - succeededCount: 1
+  podFailurePolicy:
+    rules:
+      # Exit code 3 means that the job has failed.
+      - action: FailJob
+        onExitCodes:
+          operator: In
+          values: [3]
+      # An evicted worker is replaced, however often that happens.
+      - action: Ignore
+        onPodConditions:
+          - type: DisruptionTarget
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: dpt
-        app.kubernetes.io/instance: queue
         app.kubernetes.io/component: worker
     spec:
+      restartPolicy: Never
       automountServiceAccountToken: false
       enableServiceLinks: false
       terminationGracePeriodSeconds: 30
@@ -50,21 +57,23 @@ spec:
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels:
-              app.kubernetes.io/name: dpt
-              app.kubernetes.io/instance: queue
               app.kubernetes.io/component: worker
       containers:
         - name: worker
-          image: dpt:dev
-          command: [dpt-worker]
-          args:
-            - --coord=dpt-coord:7070
+          image: dpt:0.8.0
+          command:
+            - dpt-worker
+            - --coord=$(RUN):7070
             - --id=$(POD)
             - --listen=0.0.0.0:7072
+            - --wait-timeout=10m
             - --http=0.0.0.0:9090
             - --http-plain
-            - --log-format=json
           env:
+            - name: RUN
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.labels['app.kubernetes.io/instance']
             - name: DPT_TOKEN
               valueFrom:
                 secretKeyRef: {name: dpt, key: token}

@@ -1,8 +1,8 @@
 # syntax=docker/dockerfile:1
 #
-#     docker buildx build -f deploy/image/Dockerfile --platform linux/amd64,linux/arm64 -t dpt:dev .
-#     docker build -f deploy/image/Dockerfile --target gpu -t dpt-gpu:dev .
-#     docker run --rm --user "$(id -u)" --volume "$PWD:/work" dpt:dev train --task cb --steps 60
+#     docker buildx build -f deploy/image/Dockerfile --platform linux/amd64,linux/arm64 -t dpt .
+#     docker build -f deploy/image/Dockerfile --target gpu -t dpt-gpu .
+#     docker run --rm --user "$(id -u)" --volume "$PWD:/work" dpt train --task cb --steps 60
 #
 # The targets are cpu, the default, and gpu for NVIDIA GPUs. The images contain only the program
 # and its libraries, without a shell or package manager.

@@ -1,11 +1,10 @@
-# Train T5-Large on ReCoRD, with one GPU per worker. See ../README.md for the resource requirements,
-# and cpu/ for a small variant without GPUs.
+# Train T5-Large on ReCoRD with four GPU workers; see ../README.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
-namespace: dpt
 resources:
-  - common
+  - ../base
 components:
   - ../components/gpu
 patches:
+  - path: coordinator.yaml
   - path: worker.yaml

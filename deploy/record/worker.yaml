@@ -1,12 +1,12 @@
-apiVersion: apps/v1
-kind: Deployment
+apiVersion: batch/v1
+kind: Job
 metadata:
   name: dpt-worker
 spec:
+  parallelism: 4
+  completions: 4
   template:
     spec:
-      # A job keeps to the type of GPU on which it started. If your cluster has several, select one
-      # with a nodeSelector, as the overlay in ../README.md does.
       containers:
         - name: worker
           resources:

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Build archives, wheels and Debian packages for amd64 and arm64, Kubernetes manifests, an SBOM and
-# checksums in dist/. "make release" runs it and sets its variables. It needs kubectl, Python with
-# pip, and GCC for both architectures (Debian: crossbuild-essential-arm64). If MACOS_PROGRAM names
-# the output of "make release-macos", that gets an archive and a wheel too.
+# Build archives, wheels and Debian packages for amd64 and arm64, an SBOM and checksums in dist/.
+# "make release" runs it and sets its variables. It needs Python with pip, and GCC for both
+# architectures (Debian: crossbuild-essential-arm64). If MACOS_PROGRAM names the output of
+# "make release-macos", that gets an archive and a wheel too.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
@@ -21,7 +21,7 @@ DEB_VERSION=${VERSION#v}
 export VERSION DEB_VERSION SOURCE_DATE_EPOCH
 
 declare -A compilers=([amd64]=x86_64-linux-gnu-gcc [arm64]=aarch64-linux-gnu-gcc)
-for program in "${compilers[@]}" kubectl python3; do
+for program in "${compilers[@]}" python3; do
   command -v "$program" >/dev/null || { echo "release: $program is not on PATH; install it" >&2; exit 1; }
 done
 
@@ -101,23 +101,6 @@ for arch in amd64 arm64; do
 done
 rm -r "$shared" dist/toolkit
 
-# manifest FILE COMPONENTS renders a queue with one coordinator and the images of this release.
-manifest() {
-  mkdir dist/overlay
-  cat >dist/overlay/kustomization.yaml <<END
-namespace: dpt
-resources: [../../deploy/overlays/single]
-components: [$2]
-images:
-  - {name: dpt, newName: "$IMAGE", newTag: "$VERSION"}
-  - {name: dpt-gpu, newName: "$IMAGE-gpu", newTag: "$VERSION"}
-END
-  kubectl kustomize dist/overlay >"dist/$1"
-  rm -r dist/overlay
-}
-manifest dpt.yaml ''
-manifest dpt-gpu.yaml ../../deploy/components/gpu
-
 # The notes of the release are the changelog's first section.
 awk '/^## / { sections++; next } sections == 1' CHANGELOG.md >bin/release-notes.md
 
@@ -128,5 +111,5 @@ git -C dist/source tag "v${VERSION#v}"
 GOFLAGS="$(go env GOFLAGS) -tags=gpu" bin/tools/cyclonedx-gomod app -json -licenses -noserial -main cmd/dpt \
   -output "dist/dpt_$VERSION.cdx.json" dist/source
 rm -rf dist/source
-(cd dist && sha256sum -- *.tar.gz *.whl *.deb *.json *.yaml >SHA256SUMS)
+(cd dist && sha256sum -- *.tar.gz *.whl *.deb *.json >SHA256SUMS)
 ls -l dist

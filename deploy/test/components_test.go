@@ -4,9 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -15,7 +13,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-const roleLabel = "app.kubernetes.io/component"
+const (
+	roleLabel = "app.kubernetes.io/component"
+	runLabel  = "app.kubernetes.io/instance"
+)
 
 // overlay writes a kustomization beside the directory deploy, and returns its directory.
 func overlay(t *testing.T, text string) string {
@@ -33,37 +34,8 @@ func overlay(t *testing.T, text string) string {
 
 // withComponent returns the text of a kustomization that adds a component to a directory of deploy.
 func withComponent(dir, component string) string {
-	const text = "namespace: dpt\nresources: [../deploy/%s]\ncomponents: [../deploy/components/%s]\n"
+	const text = "resources: [../deploy/%s]\ncomponents: [../deploy/components/%s]\n"
 	return fmt.Sprintf(text, dir, component)
-}
-
-func readme(t *testing.T) string {
-	t.Helper()
-	text, err := os.ReadFile("../README.md")
-	require.NoError(t, err)
-	return string(text)
-}
-
-// supportedDirectories reads the directories that each component supports from the README's table.
-func supportedDirectories(t *testing.T) map[string][]string {
-	t.Helper()
-	_, table, found := strings.Cut(readme(t), "| Component | Adds | Applies to |\n|---|---|---|\n")
-	require.True(t, found, "the README has no table of components")
-	table, _, _ = strings.Cut(table, "\n\n")
-
-	supported := map[string][]string{}
-	for row := range strings.Lines(strings.ReplaceAll(table, "`", "")) {
-		cells := strings.Split(row, "|")
-		component := strings.TrimSpace(cells[1])
-		for name := range strings.SplitSeq(strings.TrimSpace(cells[3]), ", ") {
-			dir := "jobs/" + name
-			if name == "queue" {
-				dir = "overlays/single"
-			}
-			supported[component] = append(supported[component], dir)
-		}
-	}
-	return supported
 }
 
 // podEffects checks the effect of a component on one pod, which may be none for the pod's role.
@@ -71,25 +43,25 @@ var podEffects = map[string]func(t *testing.T, role string, pod *corev1.PodSpec)
 	"gpu": func(t *testing.T, role string, pod *corev1.PodSpec) {
 		container := pod.Containers[0]
 		if !computes(role) {
-			assert.Equal(t, "dpt:dev", container.Image, role)
+			assert.Equal(t, "dpt:"+version, container.Image, role)
 			return
 		}
 
 		flags := map[string]string{"worker": "--gpu=0", "sweep": "--gpus=1"}
-		assert.Equal(t, "dpt-gpu:dev", container.Image, role)
-		assert.Contains(t, container.Args, flags[role], role)
+		assert.Equal(t, "dpt-gpu:"+version, container.Image, role)
+		assert.Contains(t, container.Command, flags[role], role)
 		assert.Contains(t, container.Resources.Limits, corev1.ResourceName("nvidia.com/gpu"), role)
 		assert.True(t, tolerates(pod, "nvidia.com/gpu"), role)
 	},
 	"spot": func(t *testing.T, role string, pod *corev1.PodSpec) {
 		assert.Equal(t, computes(role), tolerates(pod, "cloud.google.com/gke-spot"), role)
 	},
-	"models-pvc": func(t *testing.T, role string, pod *corev1.PodSpec) {
+	"data": func(t *testing.T, role string, pod *corev1.PodSpec) {
 		readsData := role == "coordinator" || role == "sweep"
-		assert.Equal(t, readsData, mountedAt(pod, "/models") != nil, role)
+		assert.Equal(t, readsData, mountedAt(pod, "/data") != nil, role)
 	},
 	"replicas": func(t *testing.T, role string, pod *corev1.PodSpec) {
-		assert.Equal(t, role == "coordinator", slices.Contains(pod.Containers[0].Args, "--replicas=3"), role)
+		assert.Equal(t, role == "coordinator", slices.Contains(pod.Containers[0].Command, "--replicas=3"), role)
 	},
 }
 
@@ -128,80 +100,35 @@ func allPods(objects []metav1.Object) (pods []*corev1.PodTemplateSpec) {
 	return pods
 }
 
-// Kustomize ignores a patch that matches nothing, so each supported combination is checked.
+// Kustomize ignores a patch that matches nothing, so each combination is checked.
 func TestComponentsChangeWhatTheySupport(t *testing.T) {
-	supported := supportedDirectories(t)
+	supported := map[string][]string{
+		"data":     {"base"},
+		"replicas": {"base"},
+		"gpu":      {"base", "sweep"},
+		"spot":     {"base", "sweep"},
+		"kueue":    {"base", "sweep"},
+	}
 	components, err := filepath.Glob("../components/*/kustomization.yaml")
 	require.NoError(t, err)
 	require.Len(t, supported, len(components))
-	queueServices := servicesOf(render(t, "../base"))
 
-	for _, file := range components {
-		component := filepath.Base(filepath.Dir(file))
-		assert.NotEmpty(t, supported[component], component)
-
-		for _, dir := range supported[component] {
+	for component, dirs := range supported {
+		for _, dir := range dirs {
 			t.Run(component+"/"+dir, func(t *testing.T) {
 				t.Parallel()
 				objects := render(t, overlay(t, withComponent(dir, component)))
 				assert.NotEqual(t, render(t, "../"+dir), objects)
+				checkObjects(t, objects)
 
-				services := slices.Concat(servicesOf(objects), queueServices)
-				for _, object := range objects {
-					checkSelector(t, object, objects)
-					for _, pod := range podsOf(object) {
-						checkContainer(t, object, &pod.Spec.Containers[0], services)
-						if checkEffect := podEffects[component]; checkEffect != nil {
-							checkEffect(t, pod.Labels[roleLabel], &pod.Spec)
-						}
+				for _, pod := range allPods(objects) {
+					if checkEffect := podEffects[component]; checkEffect != nil {
+						checkEffect(t, pod.Labels[roleLabel], &pod.Spec)
 					}
 				}
 			})
 		}
 	}
-}
-
-func TestPodComponentsRejectATrainJob(t *testing.T) {
-	for _, component := range []string{"gpu", "spot", "models-pvc"} {
-		_, err := kustomize(overlay(t, withComponent("jobs/trainjob", component)))
-		assert.ErrorContains(t, err, "add this component to the TrainingRuntime", component)
-	}
-}
-
-func TestImagesAreOverriddenSeparately(t *testing.T) {
-	const images = "images: [{name: dpt, newTag: a}, {name: dpt-gpu, newTag: b}]"
-	got := map[string]string{}
-	for _, pod := range allPods(render(t, overlay(t, withComponent("overlays/single", "gpu")+images))) {
-		got[pod.Labels[roleLabel]] = pod.Spec.Containers[0].Image
-	}
-	assert.Equal(t, map[string]string{"coordinator": "dpt:a", "worker": "dpt-gpu:b"}, got)
-}
-
-// readmeOverlay matches an example overlay in the README, and captures its text.
-var readmeOverlay = regexp.MustCompile("(?s)```yaml\n(# my/kustomization.yaml\n.*?)```")
-
-// Rendering fails the test if an object has no namespace.
-func TestReadmeOverlays(t *testing.T) {
-	examples := readmeOverlay.FindAllStringSubmatch(readme(t), -1)
-	require.NotEmpty(t, examples)
-	for _, example := range examples {
-		assert.NotEmpty(t, render(t, overlay(t, example[1])))
-	}
-}
-
-// A cluster cannot pull an image that lacks the registry to which the README pushes it.
-func TestReadmeRecordOverlayNamesTheRegistry(t *testing.T) {
-	_, section, _ := strings.Cut(readme(t), "## ReCoRD on T5-Large")
-	example := readmeOverlay.FindStringSubmatch(section)
-	require.NotNil(t, example)
-
-	images := map[string]bool{}
-	for _, pod := range allPods(render(t, overlay(t, example[1]))) {
-		for _, container := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
-			images[container.Image] = true
-		}
-	}
-	assert.Equal(t, map[string]bool{"REGISTRY/dpt:dev": true, "REGISTRY/dpt-gpu:dev": true}, images)
 }
 
 func TestThreadsFollowTheCPURequest(t *testing.T) {

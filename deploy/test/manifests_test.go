@@ -7,13 +7,13 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"testing"
 
-	trainerv1alpha1 "github.com/kubeflow/trainer/v2/pkg/apis/trainer/v1alpha1"
 	monitoringv1 "github.com/prometheus-operator/prometheus-operator/pkg/apis/monitoring/v1"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -27,7 +27,6 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 	podsecurity "k8s.io/pod-security-admission/api"
 	"k8s.io/pod-security-admission/policy"
-	jobsetv1alpha2 "sigs.k8s.io/jobset/api/jobset/v1alpha2"
 	"sigs.k8s.io/json"
 	"sigs.k8s.io/kustomize/api/krusty"
 	"sigs.k8s.io/kustomize/api/resmap"
@@ -35,31 +34,30 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
+// version is the tag of the images: the first heading of the changelog, as in the Makefile.
+var version = func() string {
+	changelog, _ := os.ReadFile("../../CHANGELOG.md")
+	return string(regexp.MustCompile(`(?m)^## (\S+)`).FindSubmatch(changelog)[1])
+}()
+
 // images lists the images that deploy/image builds.
-var images = []string{"dpt:dev", "dpt-gpu:dev"}
+var images = []string{"dpt:" + version, "dpt-gpu:" + version}
 
 // shellImage has the tar that kubectl cp needs.
 const shellImage = "docker.io/library/busybox:1.37"
 
 // newObject makes an empty object of a kind, by apiVersion and kind.
 var newObject = map[string]func() metav1.Object{
-	"v1 Namespace":                            func() metav1.Object { return new(corev1.Namespace) },
 	"v1 Service":                              func() metav1.Object { return new(corev1.Service) },
 	"v1 ConfigMap":                            func() metav1.Object { return new(corev1.ConfigMap) },
 	"v1 PersistentVolumeClaim":                func() metav1.Object { return new(corev1.PersistentVolumeClaim) },
 	"v1 Pod":                                  func() metav1.Object { return new(corev1.Pod) },
 	"apps/v1 StatefulSet":                     func() metav1.Object { return new(appsv1.StatefulSet) },
-	"apps/v1 Deployment":                      func() metav1.Object { return new(appsv1.Deployment) },
 	"batch/v1 Job":                            func() metav1.Object { return new(batchv1.Job) },
 	"policy/v1 PodDisruptionBudget":           func() metav1.Object { return new(policyv1.PodDisruptionBudget) },
 	"networking.k8s.io/v1 NetworkPolicy":      func() metav1.Object { return new(networkingv1.NetworkPolicy) },
 	"monitoring.coreos.com/v1 PodMonitor":     func() metav1.Object { return new(monitoringv1.PodMonitor) },
 	"monitoring.coreos.com/v1 PrometheusRule": func() metav1.Object { return new(monitoringv1.PrometheusRule) },
-	"jobset.x-k8s.io/v1alpha2 JobSet":         func() metav1.Object { return new(jobsetv1alpha2.JobSet) },
-	"trainer.kubeflow.org/v1alpha1 TrainJob":  func() metav1.Object { return new(trainerv1alpha1.TrainJob) },
-	"trainer.kubeflow.org/v1alpha1 TrainingRuntime": func() metav1.Object {
-		return new(trainerv1alpha1.TrainingRuntime)
-	},
 }
 
 // kustomizations lists the directories below deploy that kubectl apply -k accepts.
@@ -109,11 +107,7 @@ func render(t *testing.T, dir string) (objects []metav1.Object) {
 		require.NoErrorf(t, err, "%s %s", kind, r.GetName())
 		assert.Emptyf(t, strict, "%s %s", kind, r.GetName())
 
-		_, global := o.(*corev1.Namespace)
-		if o.GetNamespace() == "" {
-			assert.Truef(t, global, "%s %s has no namespace", kind, r.GetName())
-		}
-
+		assert.Emptyf(t, o.GetNamespace(), "%s %s must use the namespace of the user's context", kind, r.GetName())
 		objects = append(objects, o)
 	}
 
@@ -127,80 +121,50 @@ func podsOf(o metav1.Object) (pods []*corev1.PodTemplateSpec) {
 		pods = append(pods, &corev1.PodTemplateSpec{ObjectMeta: o.ObjectMeta, Spec: o.Spec})
 	case *appsv1.StatefulSet:
 		pods = append(pods, &o.Spec.Template)
-	case *appsv1.Deployment:
-		pods = append(pods, &o.Spec.Template)
 	case *batchv1.Job:
 		pods = append(pods, &o.Spec.Template)
-	default:
-		for _, job := range jobsOf(o) {
-			pods = append(pods, &job.Template.Spec.Template)
-		}
 	}
 	return pods
 }
 
-// jobsOf are the jobs of a JobSet, or of the one that a TrainingRuntime describes.
-func jobsOf(o metav1.Object) (jobs []*jobsetv1alpha2.ReplicatedJob) {
-	var spec jobsetv1alpha2.JobSetSpec
-	switch o := o.(type) {
-	case *jobsetv1alpha2.JobSet:
-		spec = o.Spec
-	case *trainerv1alpha1.TrainingRuntime:
-		spec = o.Spec.Template.Spec
-	}
-	for i := range spec.ReplicatedJobs {
-		jobs = append(jobs, &spec.ReplicatedJobs[i])
-	}
-	return jobs
-}
-
 func TestManifests(t *testing.T) {
-	evaluator, err := policy.NewEvaluator(policy.DefaultChecks(), nil)
-	require.NoError(t, err)
-	restricted := podsecurity.LevelVersion{Level: podsecurity.LevelRestricted, Version: podsecurity.LatestVersion()}
-	services := servicesOf(render(t, "../base"))
 	for _, dir := range kustomizations(t) {
 		t.Run(strings.TrimPrefix(dir, "../"), func(t *testing.T) {
 			t.Parallel()
-			objects := render(t, dir)
-			services := append(servicesOf(objects), services...)
-			for _, o := range objects {
-				checkSelector(t, o, objects)
-				if o, ok := o.(*trainerv1alpha1.TrainJob); ok {
-					checkTrainJob(t, o, render(t, filepath.Join(dir, "runtime")))
-				}
-
-				for _, pods := range podsOf(o) {
-					for _, r := range evaluator.EvaluatePod(restricted, &pods.ObjectMeta, &pods.Spec) {
-						assert.Truef(t, r.Allowed,
-							"%s is not restricted: %s: %s", o.GetName(), r.ForbiddenReason, r.ForbiddenDetail)
-					}
-					for _, c := range slices.Concat(pods.Spec.InitContainers, pods.Spec.Containers) {
-						checkContainer(t, o, &c, services)
-					}
-				}
-			}
+			checkObjects(t, render(t, dir))
 		})
 	}
 }
 
-// servicesOf returns the Services among the objects, and the DNS names of JobSet pods.
+func TestDataVolume(t *testing.T) {
+	dir := overlay(t, "resources: [data.yaml]")
+	text, err := os.ReadFile("../data.yaml")
+	require.NoError(t, err)
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "data.yaml"), text, 0o600))
+	checkObjects(t, render(t, dir))
+}
+
+// checkObjects checks the selectors, the Pod Security and the containers of a kustomization.
+func checkObjects(t *testing.T, objects []metav1.Object) {
+	evaluator, err := policy.NewEvaluator(policy.DefaultChecks(), nil)
+	require.NoError(t, err)
+	restricted := podsecurity.LevelVersion{Level: podsecurity.LevelRestricted, Version: podsecurity.LatestVersion()}
+
+	for _, o := range objects {
+		checkSelector(t, o, objects)
+		for _, pod := range podsOf(o) {
+			for _, r := range evaluator.EvaluatePod(restricted, &pod.ObjectMeta, &pod.Spec) {
+				assert.Truef(t, r.Allowed,
+					"%s is not restricted: %s: %s", o.GetName(), r.ForbiddenReason, r.ForbiddenDetail)
+			}
+			checkContainer(t, o, pod, servicesOf(objects))
+		}
+	}
+}
+
 func servicesOf(objects []metav1.Object) (services []*corev1.Service) {
 	for _, o := range objects {
 		if s, ok := o.(*corev1.Service); ok {
-			services = append(services, s)
-		}
-
-		set := o.GetName()
-		if _, ok := o.(*trainerv1alpha1.TrainingRuntime); ok {
-			set = "$(RUN)" // Pods receive the TrainJob's name in this variable.
-		}
-
-		for _, job := range jobsOf(o) {
-			s := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: set + "-" + job.Name + "-0-0." + set}}
-			for _, p := range job.Template.Spec.Template.Spec.Containers[0].Ports {
-				s.Spec.Ports = append(s.Spec.Ports, corev1.ServicePort{Port: p.ContainerPort})
-			}
 			services = append(services, s)
 		}
 	}
@@ -220,7 +184,6 @@ func checkSelector(t *testing.T, o metav1.Object, objects []metav1.Object) {
 	case *policyv1.PodDisruptionBudget:
 		selector = o.Spec.Selector
 	case *networkingv1.NetworkPolicy:
-		objects = render(t, "../base") // The namespace has the policies, but no pods.
 		selector = &o.Spec.PodSelector
 		for _, rule := range o.Spec.Ingress {
 			for _, p := range rule.Ports {
@@ -228,6 +191,7 @@ func checkSelector(t *testing.T, o metav1.Object, objects []metav1.Object) {
 			}
 		}
 	case *monitoringv1.PodMonitor:
+		objects = render(t, "../base") // It is applied apart from the runs.
 		selector = &o.Spec.Selector
 		for _, e := range o.Spec.PodMetricsEndpoints {
 			ports = append(ports, intstr.FromString(*e.Port))
@@ -260,36 +224,27 @@ func checkSelector(t *testing.T, o metav1.Object, objects []metav1.Object) {
 	assert.Truef(t, found, "%s selects no pods with %s", o.GetName(), s)
 }
 
-// checkTrainJob checks that the runtime's node program accepts the TrainJob's arguments.
-func checkTrainJob(t *testing.T, o *trainerv1alpha1.TrainJob, objects []metav1.Object) {
-	for _, runtime := range objects {
-		if runtime.GetName() != o.Spec.RuntimeRef.Name {
-			continue
-		}
-		for _, job := range jobsOf(runtime) {
-			c := job.Template.Spec.Template.Spec.Containers[0]
-			if job.Template.Labels["trainer.kubeflow.org/trainjob-ancestor-step"] != "trainer" || c.Name != "node" {
-				continue
-			}
-			command := slices.Concat(c.Command, o.Spec.Trainer.Args, []string{"--help"})
-			out, err := runProgram(t, command...)
-			assert.NoErrorf(t, err, "%s: %v: %s", o.Name, command, out)
-			return
-		}
+// commandOf returns a pod's command line, with the name of its run filled in.
+func commandOf(pod *corev1.PodTemplateSpec) (command []string) {
+	c := pod.Spec.Containers[0]
+	for _, arg := range slices.Concat(c.Command, c.Args) {
+		command = append(command, strings.ReplaceAll(arg, "$(RUN)", pod.Labels[runLabel]))
 	}
-	assert.Failf(t, "no runtime with a trainer job", "%s refers to %s", o.Name, o.Spec.RuntimeRef.Name)
+	return command
 }
 
-// checkContainer checks a container's image and arguments, and that the ports in the arguments
+// checkContainer checks a pod's image and arguments, and that the ports in the arguments
 // match the manifests.
-func checkContainer(t *testing.T, o metav1.Object, c *corev1.Container, services []*corev1.Service) {
+func checkContainer(t *testing.T, o metav1.Object, pod *corev1.PodTemplateSpec, services []*corev1.Service) {
+	c := pod.Spec.Containers[0]
 	if c.Image == shellImage {
 		return
 	}
 	assert.Contains(t, images, c.Image, o.GetName())
 
-	help, err := runProgram(t, slices.Concat(c.Command, c.Args, []string{"--help-all"})...)
-	assert.NoErrorf(t, err, "%s: %v %v: %s", o.GetName(), c.Command, c.Args, help)
+	command := commandOf(pod)
+	help, err := runProgram(t, append(command, "--help-all")...)
+	assert.NoErrorf(t, err, "%s: %v: %s", o.GetName(), command, help)
 
 	for _, env := range c.Env {
 		name, isFlag := strings.CutPrefix(env.Name, "DPT_")
@@ -299,7 +254,7 @@ func checkContainer(t *testing.T, o metav1.Object, c *corev1.Container, services
 		}
 	}
 
-	for _, arg := range c.Args {
+	for _, arg := range command {
 		flag, value, _ := strings.Cut(arg, "=")
 		switch flag {
 		case "--listen", "--http":
@@ -347,7 +302,7 @@ func TestCompose(t *testing.T) {
 
 	for name, s := range file.Services {
 		assert.Contains(t, images, s.Image, name)
-		assert.NotContains(t, s.Command, "--insecure", name)
+		assert.NotContains(t, slices.Concat(s.Entrypoint, s.Command), "--insecure", name)
 		assert.Contains(t, s.Environment["DPT_TOKEN"], "${DPT_TOKEN:?", "%s must have no default token", name)
 		assert.Equal(t, name == "coordinator", strings.HasPrefix(s.Environment["DPT_SECRET"], "${DPT_SECRET:?"), name)
 
@@ -358,7 +313,7 @@ func TestCompose(t *testing.T) {
 			addr, ok := strings.CutPrefix(arg, "--coord=")
 			host, port, _ := strings.Cut(addr, ":")
 			if ok {
-				assert.Containsf(t, file.Services[host].Command, "--listen=0.0.0.0:"+port,
+				assert.Containsf(t, file.Services[host].Entrypoint, "--listen=0.0.0.0:"+port,
 					"%s: found %s, want a service that listens there", name, arg)
 			}
 		}

@@ -6,19 +6,14 @@
 #   - If NVIDIA's container runtime is not the default, set runtimeClassName: nvidia.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
-components:
-  - ../internal/reject-trainjob
 patches:
   - target:
-      kind: Deployment|Job
-      labelSelector: app.kubernetes.io/name=dpt,app.kubernetes.io/component=worker
+      kind: Job
+      labelSelector: app.kubernetes.io/name=dpt
     patch: |
       - op: replace
         path: /spec/template/spec/containers/0/image
-        value: dpt-gpu:dev
-      - op: add
-        path: /spec/template/spec/containers/0/args/-
-        value: --gpu=0
+        value: dpt-gpu:0.8.0
       - op: add
         path: /spec/template/spec/containers/0/resources/limits/nvidia.com~1gpu
         value: 1
@@ -30,58 +25,15 @@ patches:
         value: {key: nvidia.com/gpu, operator: Exists, effect: NoSchedule}
   - target:
       kind: Job
+      labelSelector: app.kubernetes.io/name=dpt,app.kubernetes.io/component=worker
+    patch: |
+      - op: add
+        path: /spec/template/spec/containers/0/command/-
+        value: --gpu=0
+  - target:
+      kind: Job
       labelSelector: app.kubernetes.io/name=dpt,app.kubernetes.io/component=sweep
     patch: |
-      - op: replace
-        path: /spec/template/spec/containers/0/image
-        value: dpt-gpu:dev
       - op: add
-        path: /spec/template/spec/containers/0/args/-
+        path: /spec/template/spec/containers/0/command/-
         value: --gpus=1
-      - op: add
-        path: /spec/template/spec/containers/0/resources/limits/nvidia.com~1gpu
-        value: 1
-      - op: add
-        path: /spec/template/spec/containers/0/resources/requests/cpu
-        value: "2"
-      - op: add
-        path: /spec/template/spec/tolerations/-
-        value: {key: nvidia.com/gpu, operator: Exists, effect: NoSchedule}
-  - target:
-      kind: JobSet
-      labelSelector: app.kubernetes.io/name=dpt
-    patch: |
-      - op: replace
-        path: /spec/replicatedJobs/1/template/spec/template/spec/containers/0/image
-        value: dpt-gpu:dev
-      - op: add
-        path: /spec/replicatedJobs/1/template/spec/template/spec/containers/0/args/-
-        value: --gpu=0
-      - op: add
-        path: /spec/replicatedJobs/1/template/spec/template/spec/containers/0/resources/limits/nvidia.com~1gpu
-        value: 1
-      - op: add
-        path: /spec/replicatedJobs/1/template/spec/template/spec/containers/0/resources/requests/cpu
-        value: "2"
-      - op: add
-        path: /spec/replicatedJobs/1/template/spec/template/spec/tolerations/-
-        value: {key: nvidia.com/gpu, operator: Exists, effect: NoSchedule}
-  - target:
-      kind: TrainingRuntime
-      labelSelector: app.kubernetes.io/name=dpt
-    patch: |
-      - op: replace
-        path: /spec/template/spec/replicatedJobs/1/template/spec/template/spec/containers/0/image
-        value: dpt-gpu:dev
-      - op: add
-        path: /spec/template/spec/replicatedJobs/1/template/spec/template/spec/containers/0/args/-
-        value: --gpu=0
-      - op: add
-        path: /spec/template/spec/replicatedJobs/1/template/spec/template/spec/containers/0/resources/limits/nvidia.com~1gpu
-        value: 1
-      - op: add
-        path: /spec/template/spec/replicatedJobs/1/template/spec/template/spec/containers/0/resources/requests/cpu
-        value: "2"
-      - op: add
-        path: /spec/template/spec/replicatedJobs/1/template/spec/template/spec/tolerations/-
-        value: {key: nvidia.com/gpu, operator: Exists, effect: NoSchedule}

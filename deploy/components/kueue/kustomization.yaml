@@ -1,10 +1,10 @@
-# Kueue admits Jobs, JobSets and TrainJobs through the LocalQueue dpt. jobs/oneshot starts with fewer
-# workers if the quota is short.
+# Kueue admits the workers, or the shards of a sweep, through the LocalQueue dpt. A run starts with
+# fewer workers if the quota is short.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 patches:
   - target:
-      kind: Job|JobSet|TrainJob
+      kind: Job
       labelSelector: app.kubernetes.io/name=dpt
     patch: |
       - op: add

@@ -9,5 +9,5 @@ spec:
   selector:
     matchLabels:
       app.kubernetes.io/name: dpt
-      app.kubernetes.io/instance: queue
+      app.kubernetes.io/instance: dpt
       app.kubernetes.io/component: coordinator

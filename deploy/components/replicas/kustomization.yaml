@@ -6,16 +6,16 @@ resources:
 patches:
   - target:
       kind: StatefulSet
-      name: dpt-coord
+      labelSelector: app.kubernetes.io/name=dpt
     patch: |
       - op: replace
         path: /spec/replicas
         value: 3
       - op: add
-        path: /spec/template/spec/containers/0/args/-
-        value: --peers-dns=dpt-coord
+        path: /spec/template/spec/containers/0/command/-
+        value: --peers-dns=$(RUN)
       - op: add
-        path: /spec/template/spec/containers/0/args/-
+        path: /spec/template/spec/containers/0/command/-
         value: --replicas=3
       - op: add
         path: /spec/template/spec/affinity
@@ -27,17 +27,12 @@ patches:
                   topologyKey: kubernetes.io/hostname
                   labelSelector:
                     matchLabels:
-                      app.kubernetes.io/name: dpt
-                      app.kubernetes.io/instance: queue
                       app.kubernetes.io/component: coordinator
-      - op: add
-        path: /spec/template/spec/topologySpreadConstraints
-        value:
-          - maxSkew: 1
-            topologyKey: topology.kubernetes.io/zone
-            whenUnsatisfiable: ScheduleAnyway
-            labelSelector:
-              matchLabels:
-                app.kubernetes.io/name: dpt
-                app.kubernetes.io/instance: queue
-                app.kubernetes.io/component: coordinator
+                  matchLabelKeys: [app.kubernetes.io/instance]
+              - weight: 100
+                podAffinityTerm:
+                  topologyKey: topology.kubernetes.io/zone
+                  labelSelector:
+                    matchLabels:
+                      app.kubernetes.io/component: coordinator
+                  matchLabelKeys: [app.kubernetes.io/instance]

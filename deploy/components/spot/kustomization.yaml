@@ -6,12 +6,10 @@
 # nodeSelector, or pass --allow-mixed-numerics to the coordinator and give up bitwise reproducibility.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
-components:
-  - ../internal/reject-trainjob
 patches:
   - target:
-      kind: Deployment|Job
-      labelSelector: app.kubernetes.io/name=dpt,app.kubernetes.io/component in (worker,sweep)
+      kind: Job
+      labelSelector: app.kubernetes.io/name=dpt
     patch: |
       - op: replace
         path: /spec/template/spec/terminationGracePeriodSeconds
@@ -21,30 +19,4 @@ patches:
         value: {key: cloud.google.com/gke-spot, operator: Equal, value: "true", effect: NoSchedule}
       - op: add
         path: /spec/template/spec/tolerations/-
-        value: {key: kubernetes.azure.com/scalesetpriority, operator: Equal, value: spot, effect: NoSchedule}
-  - target:
-      kind: JobSet
-      labelSelector: app.kubernetes.io/name=dpt
-    patch: |
-      - op: replace
-        path: /spec/replicatedJobs/1/template/spec/template/spec/terminationGracePeriodSeconds
-        value: 15
-      - op: add
-        path: /spec/replicatedJobs/1/template/spec/template/spec/tolerations/-
-        value: {key: cloud.google.com/gke-spot, operator: Equal, value: "true", effect: NoSchedule}
-      - op: add
-        path: /spec/replicatedJobs/1/template/spec/template/spec/tolerations/-
-        value: {key: kubernetes.azure.com/scalesetpriority, operator: Equal, value: spot, effect: NoSchedule}
-  - target:
-      kind: TrainingRuntime
-      labelSelector: app.kubernetes.io/name=dpt
-    patch: |
-      - op: replace
-        path: /spec/template/spec/replicatedJobs/1/template/spec/template/spec/terminationGracePeriodSeconds
-        value: 15
-      - op: add
-        path: /spec/template/spec/replicatedJobs/1/template/spec/template/spec/tolerations/-
-        value: {key: cloud.google.com/gke-spot, operator: Equal, value: "true", effect: NoSchedule}
-      - op: add
-        path: /spec/template/spec/replicatedJobs/1/template/spec/template/spec/tolerations/-
         value: {key: kubernetes.azure.com/scalesetpriority, operator: Equal, value: spot, effect: NoSchedule}

@@ -3,6 +3,9 @@
 
 export PATH="$work/images/bin:$work/conda/bin:$PATH:/usr/sbin:/sbin"
 
+# image is the name and the tag that the manifests use.
+image=$(grep -om 1 'dpt:[0-9].*' "$(dirname "${BASH_SOURCE[0]}")/../../base/worker.yaml")
+
 # sandbox is a command prefix that creates new namespaces. Their processes end with the command.
 sandbox=(unshare --mount --net --pid --uts --ipc --fork --kill-child --mount-proc)
 

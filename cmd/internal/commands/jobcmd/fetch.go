@@ -34,7 +34,7 @@ func Fetch() *cli.Command {
 		{Command: "dpt fetch --coord trainer:7070 --token TOKEN --out runs/rte"},
 		{
 			Text:    "Download from Kubernetes without port forwarding:",
-			Command: "kubectl exec dpt-coord-0 -- dpt fetch --out - | tar x",
+			Command: "kubectl exec sts/dpt-coord-run1 -- dpt fetch --out - | tar x",
 		},
 	}
 

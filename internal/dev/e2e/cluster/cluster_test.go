@@ -70,6 +70,7 @@ type cluster struct {
 	wg     sync.WaitGroup // counts coordinator and workers
 	steps  chan ids.Step  // committed steps as they come
 	logged chan string    // the coordinator's log messages
+	stays  chan struct{}  // It is closed once the coordinator stays after its job.
 }
 
 // outcome is what coordinator.Run returned.
@@ -155,6 +156,7 @@ func startCoordinatorWith(
 		result: make(chan outcome, 1),
 		steps:  make(chan ids.Step, 4096),
 		logged: make(chan string, 4096),
+		stays:  make(chan struct{}),
 	}
 
 	cfg := coordinator.Config{
@@ -172,6 +174,7 @@ func startCoordinatorWith(
 		Observer:         coordinator.Observer{Step: stepWatcher{steps: c.steps}.Step},
 	}
 
+	cfg.Observer.Staying = func(*coordinator.Result, error) { close(c.stays) }
 	change(&cfg)
 	c.wg.Go(func() {
 		res, err := coordinator.Run(ctx, cfg)

@@ -24,6 +24,7 @@ func workerStays(cfg *worker.Config) { cfg.Stay = true }
 
 // leave stops a coordinator that stays, and returns the outcome of its job.
 func (c *cluster) leave() outcome {
+	<-c.stays
 	c.stop()
 	return <-c.result
 }

@@ -149,7 +149,7 @@ func TestMetrics(t *testing.T) {
 	t.Parallel()
 	out := t.TempDir()
 	c := start(t, "dpt-coord", smallJob(out, "--stay", "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0",
-		"--steps", "7", "--eval-every", "3", "--eval-split", "train")...)
+		"--steps", "7", "--eval-every", "3", "--eval-split", "train", "--max-eval-samples", "8")...)
 	coord := httpAddrOf(t, c)
 	addr := workerAddrOf(t, c)
 	w := httpAddrOf(t, start(t, "dpt-worker", "--coord", addr, "--stay", "--http", "127.0.0.1:0"))

@@ -83,7 +83,7 @@ func TestConventions(t *testing.T) {
 
 	// The Grafana dashboard and the alerts use only these metrics.
 	for _, name := range []string{"dpt.json", "alerts.yaml"} {
-		text, err := os.ReadFile(filepath.Join("../../../../../deploy/components/monitoring", name))
+		text, err := os.ReadFile(filepath.Join("../../../../../deploy/monitoring", name))
 		require.NoError(t, err)
 		asked := regexp.MustCompile(`\bdpt_[a-z_]+`).FindAllString(string(text), -1)
 		assert.NotEmptyf(t, asked, "%s queries no metrics", name)

@@ -42,28 +42,34 @@ spec:
       tolerations: []
       containers:
         - name: sweep
-          image: dpt:dev
-          command: [dpt, sweep]
+          image: dpt:0.8.0
+          command:
+            - dpt
+            - sweep
+            - --shard=$(JOB_COMPLETION_INDEX)/2
+            - --nodes=1
+          # An overlay replaces these flags of the sweep, which trains the embedded toy model.
+          args:
+            - --out=/data/sweep
+            - --tasks=cb
+            - --methods=dpt,pt
+            - --seeds=1,2
+            - --steps=4
+            - --max-eval-samples=16
+          # This optional Secret holds HF_TOKEN, HF_ENDPOINT or HTTPS_PROXY.
+          envFrom:
+            - secretRef: {name: dpt-hub, optional: true}
           env:
             - name: HOME
               value: /tmp
             # Downloads are cached on the volume, so that a restarted pod does not need the hub.
             - name: HF_HOME
-              value: /run/dpt/.hub
+              value: /data/.hub
             # Use one thread per requested CPU, rounded up, instead of all cores of the node.
             - name: DPT_THREADS
               valueFrom:
                 resourceFieldRef:
                   resource: requests.cpu
-          args:
-            - --shard=$(JOB_COMPLETION_INDEX)/2
-            - --out=/run/dpt/out
-            - --nodes=1
-            - --preset=custom
-            - --tasks=cb
-            - --methods=dpt,pt
-            - --seeds=1,2
-            - --steps=4
           resources:
             requests:
               cpu: "1"
@@ -79,11 +85,11 @@ spec:
           volumeMounts:
             - name: tmp
               mountPath: /tmp
-            - name: run
-              mountPath: /run/dpt
+            - name: data
+              mountPath: /data
       volumes:
-        - name: run
+        - name: data
           persistentVolumeClaim:
-            claimName: dpt-sweep
+            claimName: dpt-data
         - name: tmp
           emptyDir: {}

@@ -1,5 +1,5 @@
-# These policies restrict ingress if the network plugin enforces them. Probes and metrics are open
-# to the whole cluster.
+# These policies restrict ingress if the network plugin enforces them. The kustomization limits every
+# selector to the pods of this run. Probes and metrics are open to the whole cluster.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -7,7 +7,6 @@ metadata:
 spec:
   podSelector:
     matchLabels:
-      app.kubernetes.io/name: dpt
       app.kubernetes.io/component: coordinator
   policyTypes: [Ingress]
   ingress:
@@ -20,7 +19,6 @@ spec:
     - from:
         - podSelector:
             matchLabels:
-              app.kubernetes.io/name: dpt
               app.kubernetes.io/component: coordinator
       ports:
         - port: replicas
@@ -34,14 +32,12 @@ metadata:
 spec:
   podSelector:
     matchLabels:
-      app.kubernetes.io/name: dpt
       app.kubernetes.io/component: worker
   policyTypes: [Ingress]
   ingress:
     - from:
         - podSelector:
             matchLabels:
-              app.kubernetes.io/name: dpt
               app.kubernetes.io/component: worker
       ports:
         - port: allreduce

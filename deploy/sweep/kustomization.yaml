@@ -1,8 +1,6 @@
 # Run a sweep as an Indexed Job. Each pod trains one shard with its own coordinator and worker, and
-# writes to the shared volume dpt-sweep. A restarted pod resumes its shard.
+# writes to the volume of ../data.yaml. A restarted pod resumes its shard.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
-namespace: dpt
 resources:
   - job.yaml
-  - volume.yaml

@@ -13,3 +13,6 @@ spec:
   podMetricsEndpoints:
     - port: http
       interval: 15s
+      relabelings:
+        - sourceLabels: [__meta_kubernetes_pod_label_app_kubernetes_io_instance]
+          targetLabel: run
