@@ -14,13 +14,15 @@ func Count[N ~int | ~int32 | ~int64](n N, noun string) string {
 	return english.Plural(int(n), noun, "")
 }
 
-// Bytes returns a size in decimal units, such as "242.0 MB". Sizes below 1 MB are exact.
+// Bytes returns a size in decimal units, such as "242.0 MB". Sizes below 10 KB are exact.
 func Bytes(n int64) string {
 	switch {
 	case n >= 1e9:
 		return fmt.Sprintf("%.1f GB", float64(n)/1e9)
 	case n >= 1e6:
 		return fmt.Sprintf("%.1f MB", float64(n)/1e6)
+	case n >= 1e4:
+		return fmt.Sprintf("%.1f KB", float64(n)/1e3)
 	}
 	return fmt.Sprintf("%d bytes", n)
 }

@@ -10,7 +10,8 @@ func TestFormat(t *testing.T) {
 	for _, c := range [][2]string{
 		{Count(1, "batch"), "1 batch"},
 		{Count(1200, "batch"), "1,200 batches"},
-		{Bytes(999_999), "999999 bytes"},
+		{Bytes(9_999), "9999 bytes"},
+		{Bytes(529_665), "529.7 KB"},
 		{Bytes(242e6), "242.0 MB"},
 		{Bytes(3e9), "3.0 GB"},
 		{Duration(4.24), "4.2s"},

@@ -55,6 +55,9 @@ func (c *Command) writeCommands(b *strings.Builder, width int, all bool) {
 	var omitted []string
 	for _, child := range c.children {
 		cc := child.cobra
+		if cc.Hidden {
+			continue
+		}
 		if !all && !slices.Contains(c.Common, cc.Name()) {
 			omitted = append(omitted, cc.Name())
 			continue

@@ -6,11 +6,13 @@ import (
 	"io"
 	"log/slog"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"time"
 	"unicode"
+	"unicode/utf8"
 )
 
 // These are ECMA-48 SGR sequences.
@@ -21,14 +23,14 @@ const (
 	styleReset  = "\x1b[0m"
 )
 
-// lineHandler writes human-readable records in the form "time message: reason key=value".
+// lineHandler writes each record as its time and a sentence.
 type lineHandler struct {
 	mu     *sync.Mutex // mu serializes writes to w.
 	w      io.Writer
 	level  slog.Level
 	color  bool
-	prefix string // prefix holds the open groups, each followed by a dot.
-	attrs  string // attrs holds the preformatted attributes from WithAttrs.
+	prefix string      // prefix holds the open groups, each followed by a dot.
+	fields []slog.Attr // fields holds the attributes from WithAttrs.
 }
 
 // newLineHandler logs to w, in color if that is a terminal and NO_COLOR (no-color.org) is not set.
@@ -54,17 +56,33 @@ func (h *lineHandler) WithGroup(name string) slog.Handler {
 // WithAttrs implements slog.Handler.
 func (h *lineHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
 	clone := *h
-	var b strings.Builder
-	for _, a := range attrs {
-		h.writeAttr(&b, h.prefix, a)
-	}
-	clone.attrs += b.String()
+	clone.fields = appendFields(slices.Clip(h.fields), h.prefix, attrs...)
 	return &clone
 }
 
 // Handle implements slog.Handler.
 func (h *lineHandler) Handle(_ context.Context, r slog.Record) error {
-	var line, rest strings.Builder
+	fields := slices.Clip(h.fields)
+	r.Attrs(func(a slog.Attr) bool {
+		fields = appendFields(fields, h.prefix, a)
+		return true
+	})
+
+	// A sentence omits fields, and so it would lose the remedy of a warning and the details of debugging.
+	sentence, ok := sentenceOf(r.Message, fields)
+	hasRemedy := slices.ContainsFunc(fields, func(a slog.Attr) bool { return a.Key == "remedy" })
+	switch {
+	case !ok, h.level < slog.LevelInfo, hasRemedy && r.Level >= slog.LevelWarn:
+		sentence = describe(r.Message, fields)
+	case sentence == "":
+		return nil
+	}
+	if r.Level == slog.LevelInfo {
+		first, size := utf8.DecodeRuneInString(sentence)
+		sentence = string(unicode.ToUpper(first)) + sentence[size:]
+	}
+
+	var line strings.Builder
 	if !r.Time.IsZero() {
 		h.write(&line, styleFaint, r.Time.Format(time.TimeOnly))
 		line.WriteByte(' ')
@@ -79,46 +97,26 @@ func (h *lineHandler) Handle(_ context.Context, r slog.Record) error {
 		h.write(&line, styleFaint, "debug: ")
 	}
 
-	line.WriteString(printable(oneLine(r.Message)))
-	remedy := ""
-	r.Attrs(func(a slog.Attr) bool {
-		if a.Key == "reason" && h.prefix == "" {
-			line.WriteString(": " + printable(oneLine(a.Value.Resolve().String())))
-		} else if a.Key == "remedy" && h.prefix == "" { // It comes last, because it may end with a command.
-			remedy = "; " + printable(oneLine(a.Value.Resolve().String()))
-		} else {
-			h.writeAttr(&rest, h.prefix, a)
-		}
-		return true
-	})
-
-	text := line.String() + h.attrs + rest.String() + remedy + "\n"
+	text := line.String() + printable(oneLine(sentence)) + "\n"
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	_, err := io.WriteString(h.w, Fit(h.w, text))
 	return err
 }
 
-// writeAttr writes " key=value", flattening groups.
-func (h *lineHandler) writeAttr(b *strings.Builder, prefix string, a slog.Attr) {
-	v := a.Value.Resolve()
-	if v.Kind() == slog.KindGroup {
-		if a.Key != "" {
-			prefix += a.Key + "."
+// appendFields appends attributes with resolved values, and flattens groups.
+func appendFields(fields []slog.Attr, prefix string, attrs ...slog.Attr) []slog.Attr {
+	for _, a := range attrs {
+		switch v := a.Value.Resolve(); {
+		case v.Kind() == slog.KindGroup && a.Key == "":
+			fields = appendFields(fields, prefix, v.Group()...)
+		case v.Kind() == slog.KindGroup:
+			fields = appendFields(fields, prefix+a.Key+".", v.Group()...)
+		case !a.Equal(slog.Attr{}):
+			fields = append(fields, slog.Attr{Key: prefix + a.Key, Value: v})
 		}
-		for _, member := range v.Group() {
-			h.writeAttr(b, prefix, member)
-		}
-		return
 	}
-
-	if a.Equal(slog.Attr{}) {
-		return
-	}
-
-	b.WriteByte(' ')
-	h.write(b, styleFaint, printable(prefix+a.Key)+"=")
-	b.WriteString(formatValue(v))
+	return fields
 }
 
 func (h *lineHandler) write(b *strings.Builder, style, text string) {
@@ -128,7 +126,7 @@ func (h *lineHandler) write(b *strings.Builder, style, text string) {
 	b.WriteString(text)
 }
 
-// formatValue rounds numbers and durations, and quotes strings where necessary.
+// formatValue rounds numbers and durations.
 func formatValue(v slog.Value) string {
 	switch v.Kind() {
 	case slog.KindFloat64:
@@ -148,13 +146,7 @@ func formatValue(v slog.Value) string {
 		return v.Time().Format(time.DateTime)
 	}
 
-	text := fmt.Sprint(v.Any())
-	needsQuotes := func(r rune) bool { return unicode.IsSpace(r) || r == '"' || r == '=' || !unicode.IsPrint(r) }
-	if text == "" || strings.ContainsFunc(text, needsQuotes) {
-		return strconv.Quote(text)
-	}
-
-	return text
+	return fmt.Sprint(v.Any())
 }
 
 // printable replaces control characters, so that remote peers cannot inject terminal escapes.

@@ -4,13 +4,17 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"io/fs"
 	"log/slog"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 func TestLineHandler(t *testing.T) {
@@ -24,11 +28,16 @@ func TestLineHandler(t *testing.T) {
 		want  string
 	}{
 		{slog.LevelInfo, "step", []any{"loss", 0.123456789, "left", 3723456 * time.Millisecond, "of", int64(7)},
-			"03:04:05 step loss=0.12346 left=1h2m3s of=7\n"},
-		{slog.LevelWarn, "worker left", []any{"worker", "a b", "reason", errors.New("lost\n\x1b[31mred"), "n", 1},
-			"03:04:05 warning: worker left: lost; \ufffd[31mred worker=\"a b\" n=1\n"},
-		{slog.LevelError, "failed", []any{slog.Group("job", "id", "x"), "empty", ""},
-			"03:04:05 error: failed job.id=x empty=\"\"\n"},
+			"03:04:05 Step (loss 0.12346, left 1h2m3s, of 7)\n"},
+		{slog.LevelInfo, "generation started", []any{"generation", 2, "workers", 1, "after_step", 7},
+			"03:04:05 Training on 1 worker from step 7.\n"},
+		{slog.LevelInfo, "job length", []any{"steps", 7}, ""},
+		{slog.LevelWarn, "waiting for workers", []any{"remedy", "start one", "ready", 0, "want", 1},
+			"03:04:05 warning: waiting for workers (ready 0, want 1); start one\n"},
+		{slog.LevelWarn, "spare failed", []any{"worker", "a b", "reason", errors.New("lost\n\x1b[31mred"), "n", 1},
+			"03:04:05 warning: spare failed: lost; \ufffd[31mred (worker a b, n 1)\n"},
+		{slog.LevelError, "failed", []any{slog.Group("job", "id", "x")},
+			"03:04:05 error: failed (job.id x)\n"},
 	} {
 		out.Reset()
 		r := slog.NewRecord(at, c.level, c.text, 0)
@@ -42,7 +51,7 @@ func TestLineHandler(t *testing.T) {
 	log.Debug("left out")
 	log.Info("text", "key", 1)
 	got := out.String()
-	assert.Truef(t, strings.HasSuffix(got, " text from=coordinator g.key=1\n"), "with attributes and a group: %q", got)
+	assert.Truef(t, strings.HasSuffix(got, " Text (from coordinator, g.key 1)\n"), "with attributes and a group: %q", got)
 
 	h.color = true
 	out.Reset()
@@ -59,5 +68,24 @@ func TestTypedFields(t *testing.T) {
 		var out bytes.Buffer
 		Log{Format: format, Level: "info"}.Logger(&out).Info("m", "took", 1500*time.Millisecond, "n", 2)
 		assert.Containsf(t, out.String(), want, "format %q", format)
+	}
+}
+
+// A reworded message would silently lose its sentence.
+func TestEverySentenceHasItsMessage(t *testing.T) {
+	var source strings.Builder
+	for _, dir := range []string{"cmd", "coordinator", "dataset", "worker"} {
+		err := filepath.WalkDir("../../../"+dir, func(path string, _ fs.DirEntry, err error) error {
+			isCode := strings.HasSuffix(path, ".go") && !strings.HasSuffix(path, "_test.go")
+			if isCode && filepath.Base(path) != "sentences.go" {
+				source.Write(testutil.ReadFile(t, path))
+			}
+			return err
+		})
+		require.NoError(t, err)
+	}
+
+	for message := range sentences {
+		assert.True(t, strings.Contains(source.String(), `"`+message+`",`), message)
 	}
 }

@@ -48,6 +48,16 @@ func (c *Command) Add(heading string, children ...*Command) {
 	}
 }
 
+// AddHidden adds subcommands that the help omits, because only the project's own checks need them.
+func (c *Command) AddHidden(children ...*Command) {
+	for _, child := range children {
+		child.parent = c
+		child.cobra.Hidden = true
+		c.children = append(c.children, child)
+		c.cobra.AddCommand(child.Cobra())
+	}
+}
+
 // Cobra returns the underlying command, with its documentation filled in.
 func (c *Command) Cobra() *cobra.Command {
 	c.cobra.Short = c.Short
@@ -98,7 +108,9 @@ func (c *Command) unknownCommand(name string) error {
 
 func (c *Command) childNames() (names []string) {
 	for _, child := range c.children {
-		names = append(names, child.cobra.Name())
+		if !child.cobra.Hidden {
+			names = append(names, child.cobra.Name())
+		}
 	}
 	return append(names, "help")
 }

@@ -59,4 +59,3 @@ var unsafeInName = regexp.MustCompile(`[^A-Za-z0-9]`)
 
 // FileName makes a text safe as one part of a file's name.
 func FileName(text string) string { return unsafeInName.ReplaceAllString(text, "_") }
-

@@ -1,8 +1,10 @@
 package leader
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"time"
 
 	"github.com/dptune/dpt/coordinator/internal/entry"
@@ -70,7 +72,12 @@ func (l *Leader) warnIfWaiting(now time.Time) {
 		return
 	}
 
-	l.logger.Warn("waiting for workers", "remedy", l.waitRemedy(),
+	// Starting the first workers takes the user a while, and is no cause for concern.
+	level := slog.LevelInfo
+	if l.run.started {
+		level = slog.LevelWarn
+	}
+	l.logger.Log(context.Background(), level, "waiting for workers", "remedy", l.waitRemedy(),
 		"ready", len(l.run.available()), "want", need, "step", l.committedStep())
 }
 

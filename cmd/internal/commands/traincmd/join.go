@@ -6,7 +6,6 @@ import (
 	"io"
 	"net"
 	"path/filepath"
-	"strings"
 	"time"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
@@ -105,8 +104,14 @@ func announceToken(
 		t, err := tokens.Create(ctx, request)
 		switch {
 		case err == nil && preset != nil:
-			logger.Info("workers can join with the preset token", "token", preset.ID,
-				"coord", strings.Join(t.Addrs, ","))
+			// The user has the token, and it must not reach a log.
+			t.Token = "TOKEN"
+			command := flags.TokenCommand("dpt-worker", t)
+			if log.HumanReadable() {
+				fmt.Fprint(w, cli.Fit(w, "\nTo add a worker, run this with your token:\n\n    "+command+"\n\n"))
+			} else {
+				logger.Info("workers can join with the preset token", "command", command, "token_id", preset.ID)
+			}
 		case err == nil && log.JSON():
 			logger.Info("to add a worker, run the command on any machine",
 				"command", flags.TokenCommand("dpt-worker", t))

@@ -160,7 +160,7 @@ func (f *Flags) bindTraining() {
 		resolver.Recipes...).
 		DefaultText(recipe)
 	g.Int(&s.Epochs, "epochs", "train for `N` epochs", notZero).Alias("num-train-epochs").
-		DefaultText("up to 10, recipe paper 100")
+		DefaultText("usually 10, within 200 to 10,000 steps; recipe paper 100")
 	g.Int64(&s.Steps, "steps", "train for `N` optimizer steps; 0 uses --epochs").
 		Alias("max-steps").DefaultText("--epochs")
 	g.Int(&s.BatchSize, "batch-size", "set the global batch size; it is shared by all workers", notZero).

@@ -38,7 +38,7 @@ func TestOneLineOnATerminal(t *testing.T) {
 			for i := range 4 {
 				again()
 				again()
-				above(fmt.Sprint("log ", i))
+				above(fmt.Sprint("Log ", i))
 			}
 
 			again()
@@ -49,7 +49,7 @@ func TestOneLineOnATerminal(t *testing.T) {
 					strings.Join(lines, "\n"))
 
 				for i, line := range lines[:4] {
-					assert.Containsf(t, line, fmt.Sprint("log ", i), "%s, %d columns: line %d", name, columns, i)
+					assert.Containsf(t, line, fmt.Sprint("Log ", i), "%s, %d columns: line %d", name, columns, i)
 				}
 				last := lines[4]
 				assert.Truef(t, strings.HasPrefix(last, " 30% |"),

@@ -20,7 +20,6 @@ import (
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/format"
 	"github.com/dptune/dpt/model/adapter"
-	"github.com/dptune/dpt/model/hub"
 )
 
 // Report is a finished job, and what the command that prints it knows in addition.
@@ -260,7 +259,6 @@ func (r *Report) nextCommands(sum fields) []string {
 		return []string{name, value}
 	}
 
-	data := flag("--data", s.Data)
 	tokenizer := flag("--tokenizer", s.Tokenizer)
 	split := cmp.Or(sum.EvalSplit, "train")
 	holdsOut := slices.ContainsFunc(s.TaskConfigs, func(d dataset.TaskConfig) bool { return d.Holdout })
@@ -277,12 +275,6 @@ func (r *Report) nextCommands(sum fields) []string {
 		list[0] = slices.Concat([]string{dpt, "eval", run}, tokenizer, flag("--split", "test"))
 	} else if split == job.CrossValidation { // Every example has been trained on.
 		list[0] = slices.Concat([]string{dpt, "eval", run}, tokenizer, flag("--data", "TEST_FILE"))
-	}
-
-	if task := otherTask(s); task != "" {
-		model := flag("--model", cmp.Or(sum.Model, hub.NameOf(s.Model)))
-		list = append(list, slices.Concat([]string{dpt, "train", "--task", task}, model, tokenizer, data,
-			initFlags(s, sum)))
 	}
 
 	commands := make([]string, len(list))
@@ -348,24 +340,4 @@ func splitFlags(s job.Settings, split string) []string {
 		return []string{"--split", split}
 	}
 	return []string{"--data", data, "--split", split}
-}
-
-// initFlags returns the flags that initialize from the trained prompt, if the method supports it.
-func initFlags(s job.Settings, sum fields) []string {
-	if !s.TransfersPrompt() {
-		return nil
-	}
-	return []string{"--init", sum.AdapterFile}
-}
-
-// otherTask returns a built-in task in the job's data to transfer the result to, or "".
-func otherTask(s job.Settings) string {
-	name := "cb"
-	if s.Task == name {
-		name = "rte"
-	}
-	if s.Data != "" && cli.ExistingDir(filepath.Join(s.Data, strings.ToUpper(name))) != nil {
-		return ""
-	}
-	return name
 }

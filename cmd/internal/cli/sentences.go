@@ -1,0 +1,97 @@
+package cli
+
+import (
+	"log/slog"
+	"regexp"
+	"strings"
+
+	"github.com/dptune/dpt/internal/format"
+)
+
+// sentences maps the messages of an ordinary run to what a terminal shows for them. Logs keep a constant
+// message and its fields, which programs can filter, whereas a person reads a sentence more easily.
+//
+// {KEY} stands for a field, and {KEY:NOUN} for a count of that noun. An empty sentence hides the record.
+var sentences = map[string]string{
+	// A coordinator starts.
+	"listening for workers":                 "Listening for workers on {address}.",
+	"listening for replicas":                "Replica {replica} of {replicas} is listening for the others on {address}.",
+	"watch in a browser":                    "Dashboard: {address}",
+	"serving health, readiness and metrics": "Serving health checks and metrics at {address}.",
+	"this replica leads":                    "This replica is now the leader.",
+	"waiting for workers":                   "Waiting for workers: {ready} of {want} are ready.",
+	"worker joined":                         "Worker {worker} joined, with engine {engine}.",
+	"generation started":                    "Training on {workers:worker} from step {after_step}.",
+	"resuming job from its committed step":  "Resuming after step {step} of {of}.",
+	"downloading":                           "Downloading {file}: {done} of {total}.",
+
+	// A job trains.
+	"job":               "Training {model} with {method}: {parameters:parameter}, {examples:example}, {steps:step}.",
+	"step":              "Step {step} of {of}: loss {loss}, {tokens_per_s} tokens/s.",
+	"evaluation":        "Evaluation at step {step}: {metrics}.",
+	"evaluating":        "Evaluating step {step}: {examples} of {of} examples.",
+	"job stopped early": "Stopped early at step {step} of {of}. The best was step {best}.",
+	"worker left":       "Worker {worker} left: {reason}.",
+	"replica returned":  "Replica {id} is back after {after}.",
+
+	// A worker runs.
+	"downloading the model from the coordinator": "Downloading the model from the coordinator into {into}.",
+	"downloading the model":                      "Downloading {file}: {downloaded} of {of}.",
+	"backbone loaded":                            "Loaded {model} on engine {engine}.",
+	"joined the coordinator":                     "Joined the coordinator at {coordinator}.",
+	"training":                                   "Step {step} of {of}: {compute} to compute, {allreduce} to all-reduce.",
+	"generation ended because a worker left it":  "Another worker left. Training continues without it.",
+
+	// Another line says the same, or only an operator needs the record.
+	"job length":                     "",
+	"training data":                  "",
+	"model downloaded":               "",
+	"derived the CA from the secret": "",
+	"join token created":             "",
+	"certificate issued":             "",
+	"received a worker certificate":  "",
+	"replica joined the cluster":     "",
+}
+
+var placeholder = regexp.MustCompile(`\{[\w:]+\}`)
+
+// sentenceOf returns the sentence for a record, and reports whether there is one that its fields fill.
+func sentenceOf(message string, fields []slog.Attr) (sentence string, ok bool) {
+	template, ok := sentences[message]
+	sentence = placeholder.ReplaceAllStringFunc(template, func(name string) string {
+		key, noun, isCount := strings.Cut(strings.Trim(name, "{}"), ":")
+		for _, field := range fields {
+			switch {
+			case field.Key != key:
+			case isCount && field.Value.Kind() == slog.KindInt64:
+				return format.Count(field.Value.Int64(), noun)
+			default:
+				return formatValue(field.Value)
+			}
+		}
+		ok = false
+		return name
+	})
+	return sentence, ok
+}
+
+// describe turns any other record into a sentence, in the form "message: reason (key value); remedy".
+func describe(message string, fields []slog.Attr) string {
+	var details []string
+	var remedy string // It comes last, because it may end with a command.
+	for _, field := range fields {
+		switch field.Key {
+		case "reason":
+			message += ": " + formatValue(field.Value)
+		case "remedy":
+			remedy = "; " + formatValue(field.Value)
+		default:
+			details = append(details, strings.ReplaceAll(field.Key, "_", " ")+" "+formatValue(field.Value))
+		}
+	}
+
+	if len(details) > 0 {
+		message += " (" + strings.Join(details, ", ") + ")"
+	}
+	return message + remedy
+}
