@@ -70,6 +70,7 @@ prepare() {
   admin create namespace team >/dev/null
   admin label namespace team pod-security.kubernetes.io/enforce=restricted >/dev/null
   admin create rolebinding user --clusterrole edit --user user >/dev/null
+  await 'the role edit has no rules' kubectl auth can-i --quiet create pods # A controller adds them.
   for i in {1..6}; do volume "$i" ReadWriteOnce; done
   volume data ReadWriteMany
 }
