@@ -13,7 +13,7 @@ DPT_TOKEN=$(dpt token generate)
 export DPT_TOKEN
 
 # Slurm does not restart tasks, so each one restarts its worker unless the job is done or cannot
-# succeed. docs/how-to/operations.md lists the exit codes.
+# succeed. docs/reference/operations.md lists the exit codes.
 restart='for attempt in 1 2 3 4 5; do "$@"; code=$?; case $code in 0 | 3) break ;; esac; sleep 2; done; exit $code'
 
 # A worker uses its task's GPU, if it has one. The coordinator continues if a worker or its node fails.

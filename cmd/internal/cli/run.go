@@ -19,7 +19,7 @@ import (
 	"github.com/dptune/dpt/internal/fault"
 )
 
-// These exit codes are a contract with schedulers, which docs/how-to/operations.md describes.
+// These exit codes are a contract with schedulers, which docs/reference/operations.md describes.
 const (
 	ExitDone        = 0
 	ExitFailed      = 1 // The process was interrupted, or its failure may be transient.

@@ -35,12 +35,13 @@ var sentences = map[string]string{
 	"replica returned":  "Replica {id} is back after {after}.",
 
 	// A worker runs.
-	"downloading the model from the coordinator": "Downloading the model from the coordinator into {into}.",
-	"downloading the model":                      "Downloading {file}: {downloaded} of {of}.",
-	"backbone loaded":                            "Loaded {model} on engine {engine}.",
-	"joined the coordinator":                     "Joined the coordinator at {coordinator}.",
-	"training":                                   "Step {step} of {of}: {compute} to compute, {allreduce} to all-reduce.",
-	"generation ended because a worker left it":  "Another worker left. Training continues without it.",
+	"joined the coordinator; waiting for its job to start": "Waiting for the job at {coordinator} to start.",
+	"downloading the model from the coordinator":           "Downloading the model from the coordinator into {into}.",
+	"downloading the model":                                "Downloading {file}: {downloaded} of {of}.",
+	"backbone loaded":                                      "Loaded {model} on engine {engine}.",
+	"joined the coordinator":                               "Joined the coordinator at {coordinator}.",
+	"training":                                             "Step {step} of {of}: {compute} to compute, {allreduce} to all-reduce.",
+	"generation ended because a worker left it":            "Another worker left. Training continues without it.",
 
 	// Another line says the same, or only an operator needs the record.
 	"job length":                     "",

@@ -32,7 +32,7 @@ func (a absences) update(members []Member, now time.Time, logger *slog.Logger) {
 			a[m.ID] = absence{since: now}
 		case !known.reported && now.Sub(known.since) >= absenceGrace:
 			a[m.ID] = absence{since: known.since, reported: true}
-			logger.Warn("replica lost; restart or replace it, because jobs stop without a majority",
+			logger.Warn("replica lost; restart or replace it, because the job stops without a majority",
 				"id", m.ID, "address", m.Addr)
 		}
 	}

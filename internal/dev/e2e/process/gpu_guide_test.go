@@ -4,7 +4,6 @@ package process
 
 import (
 	"bytes"
-	"encoding/json"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
@@ -70,16 +69,15 @@ func serveRepositories(t *testing.T, repositories map[string]map[string][]byte) 
 	return front.URL
 }
 
-// This runs the README's commands for ReCoRD, with a tiny model and data set under the real names.
-// Only the placeholders for the coordinator's address and the token are replaced, and the job is
-// shortened.
-func TestGPUReadmeReCoRD(t *testing.T) {
+// This runs the commands of the guide to ReCoRD, with a tiny model and data set under the real names.
+// Only the addresses and the token are replaced, and the job is shortened.
+func TestGPUGuideToReCoRD(t *testing.T) {
 	emulated.Use(t)
-	commands := commandsIn(sectionOf(t, "README.md", "Train on several machines"))
-	require.Len(t, commands, 2)
-	require.Contains(t, commands[0], "--task record")
-	const workers = 4
-	require.Contains(t, commands[0], "--nodes 4")
+	blocks := blocksOf(t, "docs/how-to/record.md", "sh")
+	require.Len(t, blocks, 7)
+	coordinate, join, showStatus, predict := blocks[0], blocks[1], blocks[2], blocks[3]
+	createCredentials, replicate, joinReplicas := blocks[4], blocks[5], blocks[6]
+	require.Contains(t, string(testutil.ReadFile(t, "../../../../README.md")), coordinate+"\n    "+join)
 
 	model := map[string][]byte{}
 	for _, name := range []string{"config.json", "tokenizer_config.json", "model.safetensors"} {
@@ -93,36 +91,59 @@ func TestGPUReadmeReCoRD(t *testing.T) {
 		},
 	})
 
-	// machine runs a command in a new directory, with its own caches and certificates.
-	machine := func(command string) (p *process, dir string) {
-		dir = t.TempDir()
-		require.NoError(t, os.Symlink(programs, filepath.Join(dir, "bin")))
-		env := []string{
-			"HF_ENDPOINT=" + endpoint, "HF_HOME=" + filepath.Join(dir, "hub"),
-			"DPT_TLS_DIR=" + filepath.Join(dir, "tls"), "XDG_CACHE_HOME=" + filepath.Join(dir, "cache"),
+	// run runs a command on the machine that has the directory dir, with its caches and certificates.
+	run := func(dir, command string, env ...string) *process {
+		env = append(env, "PATH="+programs+":"+os.Getenv("PATH"), "HF_ENDPOINT="+endpoint, "HF_HOME="+dir+"/hub",
+			"DPT_TLS_DIR="+dir+"/tls", "XDG_CACHE_HOME="+dir+"/cache")
+		return startIn(t, env, "/bin/sh", "-c", `cd "$0" && `+command, dir)
+	}
+	startWorkers := func(command string) (workers []*process) {
+		for range 4 {
+			workers = append(workers, run(t.TempDir(), "exec "+command))
 		}
-		return startIn(t, env, "/bin/sh", "-c", `cd "$0" && exec `+command, dir), dir
+		return workers
 	}
+	const shorten = " --epochs 10"
 
-	coord, dir := machine(commands[0] + " --epochs 10")
+	dir := t.TempDir()
+	coord := run(dir, "exec "+coordinate+shorten)
 	addr, token := awaitJoinCommand(t, coord)
-	join := strings.NewReplacer("10.0.0.1:7070", addr, "TOKEN", token).Replace(commands[1])
-	var joined []*process
-	for range workers {
-		worker, _ := machine(join)
-		joined = append(joined, worker)
-	}
-
-	for _, worker := range joined {
+	for _, worker := range startWorkers(strings.NewReplacer("HOST:7070", addr, "TOKEN", token).Replace(join)) {
 		worker.mustEnd(0)
 		assert.Contains(t, worker.stderr.String(), "cuda/bf16/Emulated GPU")
 	}
 	coord.mustEnd(0)
+	assert.Contains(t, coord.stdout.String(), "untuned model")
 
-	var job outputs.JobFile
-	require.NoError(t, json.Unmarshal(testutil.ReadFile(t, dir, "runs/record/job.json"), &job))
-	assert.True(t, job.Finished)
+	job, err := outputs.ReadJobFile(filepath.Join(dir, "runs/record"))
+	require.NoError(t, err)
 	assert.Regexp(t, "^cuda/bf16/", job.Numerics)
-	assert.Contains(t, coord.stdout.String(), "f1")
-	assert.FileExists(t, filepath.Join(dir, "runs/record/adapter.safetensors"))
+	for command, want := range map[string]string{showStatus: "Status +finished", predict: `^"(Bob|Rome)"`} {
+		p := run(dir, command)
+		p.mustEnd(0)
+		assert.Regexp(t, want, p.stdout.String())
+	}
+
+	// The same job runs on three replicas, and loses one of them.
+	credentials := run(dir, createCredentials+"\necho DPT_SECRET=$DPT_SECRET DPT_TOKEN=$DPT_TOKEN")
+	credentials.mustEnd(0)
+	env := strings.Fields(credentials.stdout.String())
+	local := strings.NewReplacer(
+		"h1:7071", testutil.FreeAddr(t), "h2:7071", testutil.FreeAddr(t), "h3:7071", testutil.FreeAddr(t))
+	var replicas []*process
+	for _, id := range []string{"a", "b", "c"} {
+		dir, addr = t.TempDir(), testutil.FreeAddr(t)
+		command := strings.Replace(local.Replace(replicate), "--id a", "--id "+id, 1)
+		replicas = append(replicas, run(dir, "exec "+command+shorten+" --listen "+addr, env...))
+	}
+
+	token = strings.TrimPrefix(env[1], "DPT_TOKEN=")
+	startWorkers(strings.NewReplacer("h1:7070", addr, "TOKEN", token).Replace(joinReplicas))
+	awaitLines(t, filepath.Join(dir, "runs/record/metrics.jsonl"), 1)
+	_ = replicas[0].Process.Kill() // On a fast machine, it may have finished.
+	replicas[2].mustEnd(0)
+
+	replicated, err := outputs.ReadJobFile(filepath.Join(dir, "runs/record"))
+	require.NoError(t, err)
+	assert.Equal(t, job.StateDigest, replicated.StateDigest)
 }

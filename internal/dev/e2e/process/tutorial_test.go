@@ -24,9 +24,14 @@ import (
 var originalEnv = os.Environ()
 
 // tutorialBlocks returns the fenced code blocks of the tutorial that are in the given language.
-func tutorialBlocks(t *testing.T, language string) (blocks []string) {
+func tutorialBlocks(t *testing.T, language string) []string {
+	return blocksOf(t, "docs/tutorial.md", language)
+}
+
+// blocksOf returns the fenced code blocks of a page that are in the given language.
+func blocksOf(t *testing.T, path, language string) (blocks []string) {
 	t.Helper()
-	page := string(testutil.ReadFile(t, "../../../../docs/tutorial.md"))
+	page := string(testutil.ReadFile(t, "../../../..", path))
 	for _, match := range regexp.MustCompile("(?s)```"+language+"\n(.*?)\n```").FindAllStringSubmatch(page, -1) {
 		blocks = append(blocks, match[1])
 	}
