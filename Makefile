@@ -22,8 +22,14 @@ export GOGC ?= 400
 BUILDVCS := $(shell git rev-parse HEAD >/dev/null 2>&1 && echo auto || echo false)
 cli := github.com/dptune/dpt/cmd/internal/cli
 stamp = $(if $(VERSION),-X $(cli).version=$(VERSION)) $(if $(REVISION),-X $(cli).revision=$(REVISION))
+# A first build takes minutes. "go build -v" names each package that it compiles, and this filter shows
+# every 25th, with the number of packages in the program. It passes all other lines on.
+show_progress = { n=0; while IFS= read -r line; do case $$line in \
+  *[[:space:]]*) printf '%s\n' "$$line" ;; \
+  *) ((++n % 25)) || echo "Compiling package $$n of up to $$total: $$line" ;; esac; done >&2; }
 # Linking is slow, and dpt acts as the program whose name it is started with, so only dpt is linked.
-build = $(GO) build -tags '$(1)' -buildvcs=$(BUILDVCS) -ldflags '-w $(stamp)' -o bin/ ./cmd/dpt && \
+build = echo 'Building bin/dpt.' >&2 && total=$$(($$($(GO) list -deps -tags '$(1)' ./cmd/dpt | wc -l))) && \
+  $(GO) build -v -tags '$(1)' -buildvcs=$(BUILDVCS) -ldflags '-w $(stamp)' -o bin/ ./cmd/dpt 2>&1 | $(show_progress) && \
   ln -sfn dpt bin/dpt-coord && ln -sfn dpt bin/dpt-worker
 
 # By default, Go links one test binary per core and runs one test per core in each. A link takes most
@@ -51,7 +57,7 @@ same_cgo_flags = $(if $(CUDA),if [ -f bin/cuda/env ]; then . bin/cuda/env; fi;)
 .PHONY: build
 build: ## Build dpt, dpt-coord and dpt-worker in bin/, with the CUDA engine if a driver or toolkit is present.
 ifeq ($(CUDA),)
-	$(call build,)
+	@$(call build,)
 else
 	@if ! $(MAKE) --no-print-directory gpu; then \
 	  echo 'warning: building without the CUDA engine; fix the error above and run "make gpu"' >&2; \
@@ -64,7 +70,7 @@ cuda: ## Download cuda.h with pip and write the CUDA build environment to bin/cu
 
 .PHONY: gpu
 gpu: cuda ## Build the programs with the CUDA engine. No toolkit, driver or GPU is needed.
-	. bin/cuda/env && $(call build,gpu)
+	@. bin/cuda/env && $(call build,gpu)
 
 # Each demo writes to a new subdirectory of DEMO_OUT, and deletes nothing.
 DEMO_OUT ?= runs/demo
