@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/dptune/dpt/coordinator/internal/blobsync"
+	"github.com/dptune/dpt/coordinator/internal/fsm"
 	"github.com/dptune/dpt/coordinator/internal/leader"
 	"github.com/dptune/dpt/coordinator/internal/replica"
 	"github.com/dptune/dpt/coordinator/internal/server"
@@ -35,17 +36,14 @@ func Run(ctx context.Context, cfg Config) (*Result, error) {
 		return nil, err
 	}
 
-	p, err := open(&cfg)
+	p, err := open(ctx, &cfg)
 	if err != nil {
 		return nil, err
 	}
 	err = p.run(ctx)
 
-	// A refused start takes no snapshot, which would delete the older ones of a state that it has not used.
-	closeLog := p.node.Close
-	if _, refused := errors.AsType[*LoadError](err); refused {
-		closeLog = p.node.Stop
-	}
+	outcome := err
+	closeLog := func() error { return p.closeLog(outcome) }
 	if closeErr := start(closeLog).waitForDisk(err); closeErr != nil && err == nil {
 		err = fmt.Errorf("close the raft log in %s: %w", cfg.StateDir, closeErr)
 	}
@@ -54,12 +52,13 @@ func Run(ctx context.Context, cfg Config) (*Result, error) {
 
 // process holds the components of a running replica.
 type process struct {
-	cfg      *Config
-	previous *outputs.JobFile // previous describes the run that this one may continue, or is nil.
-	node     *replica.Node
-	blobs    *blobsync.Sync
-	server   *server.Server
-	status   statuscache.Cache
+	cfg       *Config
+	previous  *outputs.JobFile // previous describes the run that this one may continue, or is nil.
+	preloaded *loadedJob       // preloaded is set if precheck has loaded the job.
+	node      *replica.Node
+	blobs     *blobsync.Sync
+	server    *server.Server
+	status    statuscache.Cache
 
 	loadState   atomic.Int32            // loadState is a coordpb.LoadState.
 	loaded      atomic.Pointer[job.Job] // loaded is set once the job has been read.
@@ -69,11 +68,14 @@ type process struct {
 
 // open joins raft and creates the components. The job is loaded afterward, because that can take
 // minutes, during which the replica must vote and must tell workers and clients what it is doing.
-func open(cfg *Config) (_ *process, err error) {
+func open(ctx context.Context, cfg *Config) (_ *process, err error) {
 	p := &process{cfg: cfg}
 	p.status.Starting.Store(true)
 	p.previous, err = readPrevious(cfg)
 	if err != nil {
+		return nil, err
+	}
+	if err := p.precheck(ctx); err != nil {
 		return nil, err
 	}
 
@@ -125,7 +127,7 @@ func (p *process) run(ctx context.Context) error {
 	}
 
 	serving := start(func() error { return p.server.Serve(p.cfg.Listener, p.cfg.Nodes) })
-	recordCtx, stopRecorder := context.WithCancel(context.WithoutCancel(ctx))
+	recordCtx, stopRecorder := context.WithCancelCause(context.WithoutCancel(ctx))
 	recording := start(func() error { return p.runJob(recordCtx) })
 	syncCtx, stopSync := context.WithCancel(context.WithoutCancel(ctx))
 	syncing := start(func() error { return p.blobs.Run(syncCtx) })
@@ -144,7 +146,7 @@ func (p *process) run(ctx context.Context) error {
 
 	// The order matters: the recorder may need blobs, and workers must learn that the job has
 	// ended.
-	stopRecorder()
+	stopRecorder(err)
 	_ = recording.waitForDisk(err)
 	stopSync()
 	_ = syncing.waitForDisk(err)
@@ -160,8 +162,15 @@ func (p *process) run(ctx context.Context) error {
 
 // runJob loads the job, waits until the log holds it, and writes its outputs until it has ended.
 // Every replica does this, while the one that leads also trains the job.
-func (p *process) runJob(ctx context.Context) error {
-	loaded, err := p.load(ctx)
+func (p *process) runJob(ctx context.Context) (err error) {
+	loaded := p.preloaded
+	if loaded == nil {
+		loaded, err = p.load(ctx, func(f func(*fsm.Machine)) {
+			if p.awaitReplay(ctx) == nil {
+				p.node.View(f)
+			}
+		})
+	}
 	if err == nil {
 		err = p.startJob(ctx, loaded.job)
 	}

@@ -54,12 +54,15 @@ type loadedJob struct {
 	flags   map[string]string
 }
 
+// logView calls a function with the state of the log, unless that is unavailable.
+type logView func(func(*fsm.Machine))
+
 // load reads the job. If ctx is canceled or the load hangs, it returns while the reading continues in
 // the background, because reads cannot be interrupted.
-func (p *process) load(ctx context.Context) (*loadedJob, error) {
+func (p *process) load(ctx context.Context, view logView) (*loadedJob, error) {
 	var loaded *loadedJob
 	reading := start(func() (err error) {
-		loaded, err = p.read(ctx)
+		loaded, err = p.read(ctx, view)
 		return err
 	})
 
@@ -87,7 +90,7 @@ func (p *process) load(ctx context.Context) (*loadedJob, error) {
 }
 
 // read resolves the settings, finds the model and reads the data.
-func (p *process) read(ctx context.Context) (_ *loadedJob, err error) {
+func (p *process) read(ctx context.Context, view logView) (_ *loadedJob, err error) {
 	ctx = stage.With(ctx, p.status.SetStage)
 	stage.Report(ctx, "finding the model and the data")
 
@@ -107,7 +110,7 @@ func (p *process) read(ctx context.Context) (_ *loadedJob, err error) {
 	}
 
 	if cfg.FindModel != nil {
-		s.Model, err = cfg.FindModel(ctx, p.pinModel(ctx, s.Model))
+		s.Model, err = cfg.FindModel(ctx, p.pinModel(view, s.Model))
 		if err != nil {
 			return nil, err
 		}
@@ -160,14 +163,14 @@ func checkOutputs(dir string, j *job.Job) error {
 
 // pinModel returns NAME@COMMIT if the job in the log was started on the same hub model, even if
 // that has moved since. Otherwise it returns model.
-func (p *process) pinModel(ctx context.Context, model string) string {
+func (p *process) pinModel(view logView, model string) string {
 	flagChanged := p.previous != nil && cmp.Or(p.previous.Flags["model"], model) != model
 	choseRevision := flagChanged && strings.Contains(model, "@")
-	if !hub.IsName(model) || choseRevision || p.awaitReplay(ctx) != nil {
+	if !hub.IsName(model) || choseRevision {
 		return model
 	}
 
-	p.node.View(func(m *fsm.Machine) {
+	view(func(m *fsm.Machine) {
 		if startsOver := p.cfg.Overwrite && m.Over(); !startsOver {
 			model = job.PinModel(model, m.Spec())
 		}

@@ -111,7 +111,7 @@ func (p *process) actionFor(m *fsm.Machine, spec job.Spec) (action, error) {
 		difference: differenceOf(m, spec),
 		overwrite:  p.cfg.Overwrite,
 		resume:     p.cfg.Resume,
-		replicated: !p.node.Alone(),
+		replicated: p.cfg.Replication != nil,
 	}
 	next := decide(r)
 	if next == refuse {
@@ -123,10 +123,8 @@ func (p *process) actionFor(m *fsm.Machine, spec job.Spec) (action, error) {
 // entryFor returns the entry that begins, resumes or replaces the job. id is that of the job in the
 // log, if any.
 func (p *process) entryFor(ctx context.Context, next action, j *job.Job, id string) (*fsmpb.Entry, error) {
-	if !p.cfg.Overwrite {
-		if err := outputs.CheckOwner(p.cfg.Out, id); err != nil {
-			return nil, &LoadError{err}
-		}
+	if err := p.checkOwner(id); err != nil {
+		return nil, err
 	}
 
 	switch next {
@@ -140,6 +138,17 @@ func (p *process) entryFor(ctx context.Context, next action, j *job.Job, id stri
 		}
 	}
 	return entry.JobStarted(j, id, p.cfg.Storage.inline())
+}
+
+// checkOwner refuses to replace the outputs of another job than the one with the given ID.
+func (p *process) checkOwner(id string) error {
+	if p.cfg.Overwrite {
+		return nil
+	}
+	if err := outputs.CheckOwner(p.cfg.Out, id); err != nil {
+		return &LoadError{err}
+	}
+	return nil
 }
 
 // These errors of [Run] reject a state directory. The caller adds the remedy.
@@ -156,7 +165,7 @@ func (p *process) mismatch(m *fsm.Machine, spec job.Spec, kind difference) error
 	switch failure := m.Failure(); {
 	case kind == otherLength:
 		return fmt.Errorf("state directory %s %w: %s", dir, ErrOtherLength, diff)
-	case !p.node.Alone():
+	case p.cfg.Replication != nil:
 		return fmt.Errorf("the log in %s holds another job than the one configured on replica %s: %s; every replica "+
 			"needs the same settings, data and model; a replicated log is never overwritten, so to start over, give "+
 			"every replica new output and state directories", dir, p.node.ID(), diff)

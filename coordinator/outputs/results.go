@@ -51,7 +51,7 @@ func (r *recorder) refreshAdapter() error {
 		return ErrSuperseded
 	}
 
-	due := best.evaluation != nil || r.writer.adapterStep < 0 || r.stopping
+	due := best.evaluation != nil || r.writer.adapterStep < 0 || r.stopped != nil
 	upToDate := best.step == r.writer.adapterStep
 	if r.job.Spec.FineTunes() || !due || upToDate || !r.opts.Blobs.Has(best.blob) {
 		return nil

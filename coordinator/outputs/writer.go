@@ -14,6 +14,7 @@ import (
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/fsm"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/internal/owned"
 )
@@ -203,9 +204,9 @@ func (w *writer) writeEvaluations(all []fsm.Evaluation) error {
 	return w.rewrite(write, "eval.jsonl", "trainer_state.json")
 }
 
-// writeJobFile writes job.json and trainer_state.json. If stopping is set, a running job is
-// recorded as stopped.
-func (w *writer) writeJobFile(m *fsm.Machine, o *Options, stopping bool) error {
+// writeJobFile writes job.json and trainer_state.json. If stopped is not nil, a running job is
+// recorded as stopped, or as failed if that error is permanent. The log can resume it either way.
+func (w *writer) writeJobFile(m *fsm.Machine, o *Options, stopped error) error {
 	if err := w.trackers.writeState(); err != nil {
 		return err
 	}
@@ -247,7 +248,13 @@ func (w *writer) writeJobFile(m *fsm.Machine, o *Options, stopping bool) error {
 		jobFile.BestScore = best.evaluation.Score
 		jobFile.BestScoreSampled = best.evaluation.Sampled
 	}
-	if stopping && !m.Over() {
+	switch {
+	case fault.IsPermanent(stopped):
+		jobFile.Status = string(fsm.Failed)
+		jobFile.Finished = false
+		jobFile.Failure = stopped.Error()
+		jobFile.FailedStep = jobFile.Step
+	case stopped != nil && !m.Over():
 		jobFile.Status = Stopped
 	}
 

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -17,6 +18,7 @@ import (
 	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/tiny"
@@ -97,6 +99,41 @@ func TestOverflowInTheLastStepIsPermanent(t *testing.T) {
 	_, err := Run(t.Context(), Config{Config: coordinator.Config{Settings: overflowingJob(1), Out: t.TempDir()}})
 	require.ErrorContains(t, err, "lower the learning rate")
 	assert.True(t, fault.IsPermanent(err))
+	assert.ErrorAs(t, err, new(*coordinator.FailedError), "the log must record it, for workers and clients")
+}
+
+func TestPermanentErrorIsRecordedAsAFailure(t *testing.T) {
+	testutil.Watchdog(t)
+	for reason, change := range map[string]func(*Config){
+		"gave up": func(c *Config) {
+			c.WaitTimeout = time.Millisecond
+			c.RunWorker = func(ctx context.Context, _ int, _ string) error {
+				<-ctx.Done()
+				return nil
+			}
+		},
+		"unsupported model": func(c *Config) {
+			c.RunWorker = func(context.Context, int, string) error {
+				return fault.Permanent(errors.New("unsupported model"))
+			}
+		},
+	} {
+		s := overflowingJob(1)
+		s.LR = 0.1
+		cfg := Config{Config: coordinator.Config{Settings: s, Out: t.TempDir()}}
+		failing := cfg
+		change(&failing)
+
+		_, err := Run(t.Context(), failing)
+		require.True(t, fault.IsPermanent(err), "%s: %v", reason, err)
+		f, err := outputs.ReadJobFile(cfg.Out)
+		require.NoError(t, err)
+		assert.Equal(t, "failed", f.Status, reason)
+		assert.Contains(t, f.Failure, reason)
+
+		_, err = Run(t.Context(), cfg)
+		assert.NoError(t, err, "%s: the same command continues the job", reason)
+	}
 }
 
 func TestOverflowInAnEvaluationHasItsRemedy(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/coordinator/internal/entry"
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/format"
 )
 
@@ -81,8 +82,9 @@ func (l *Leader) warnIfWaiting(now time.Time) {
 		"ready", len(l.run.available()), "want", need, "step", l.committedStep())
 }
 
-// ErrGaveUp reports that the job cannot train with the workers that it has.
-var ErrGaveUp = errors.New("the coordinator gave up")
+// ErrGaveUp reports that the job cannot train with the workers that it has. It is permanent, because a
+// restart would wait for the same workers again.
+var ErrGaveUp = fault.Permanent(errors.New("the coordinator gave up"))
 
 // limitWait ends a wait that has lasted WaitTimeout. The job starts with fewer workers than
 // requested if it can, and gives up otherwise. Generations that keep failing count as waiting.

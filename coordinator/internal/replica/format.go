@@ -69,3 +69,19 @@ func markFormat(dir string) error {
 	}
 	return fsutil.WriteFileAtomic(filepath.Join(dir, "format"), []byte(format+"\n"))
 }
+
+// RemoveUnused removes a closed log that has never held a job, and then dir if nothing else is in it.
+func RemoveUnused(dir string) error {
+	if err := os.Remove(filepath.Join(dir, "raft.db")); err != nil {
+		return err
+	}
+
+	// Removing a directory fails unless it is empty. Without the format, whatever remains in these two
+	// would look like the user's files.
+	for _, name := range []string{snapshotsDir, "blobs", "format", ""} {
+		if err := os.Remove(filepath.Join(dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			break
+		}
+	}
+	return nil
+}

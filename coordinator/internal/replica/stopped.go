@@ -14,6 +14,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/dptune/dpt/coordinator/internal/fsm"
+	"github.com/dptune/dpt/internal/fault"
 )
 
 // Stopped is a read-only view of the log of a replica that is not running.
@@ -68,6 +69,23 @@ func OpenStopped(dir string, logger *slog.Logger) (s *Stopped, err error) {
 		return nil, errors.Join(err, s.Close())
 	}
 	return s, nil
+}
+
+// Peek returns the state of a standalone coordinator's log without changing a file. It returns an
+// error only if Open would refuse the directory after writing to it. If there is no readable log, both
+// results are nil, and Open creates one or reports why it cannot.
+func Peek(dir string, logger *slog.Logger) (*fsm.Machine, error) {
+	s, err := OpenStopped(dir, slog.New(slog.DiscardHandler))
+	if err != nil {
+		return nil, nil
+	}
+	defer s.Close()
+
+	snapshots := &snapshotDir{dir: filepath.Join(dir, snapshotsDir), logger: logger}
+	if err := snapshots.refuseLaterThan(s.log); fault.IsPermanent(err) {
+		return nil, fmt.Errorf("state directory %s: %w", dir, err)
+	}
+	return s.Machine, nil
 }
 
 // replay applies the newest snapshot and the entries after it.

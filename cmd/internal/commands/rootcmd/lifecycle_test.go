@@ -2,6 +2,7 @@ package rootcmd_test
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"flag"
@@ -45,6 +46,12 @@ func TestLifecycle(t *testing.T) {
 		require.NoError(rt, os.RemoveAll("runs"))
 		p := &project{outer: t}
 		p.Train(rt)
+
+		// The default sequences are too short to draw every action, and each of these has found a bug.
+		for _, action := range []func(*rapid.T){p.Mistype, p.LoseState, p.ExtendCopy, p.Diverge} {
+			p.Check(rt)
+			action(rt)
+		}
 		rt.Repeat(rapid.StateMachineActions(p))
 		for _, r := range p.runs {
 			if !r.finished {
@@ -61,6 +68,8 @@ type history struct {
 	init    *history // init is that of the run that --init named, at that time.
 	extends *history // extends is the history before the latest extension.
 	steps   int
+	// stateDir is the value of --state-dir below the run's directory, or empty for the default.
+	stateDir string
 }
 
 var lifecycleMethods = map[string]string{
@@ -73,15 +82,23 @@ func (h *history) String() string {
 	if h == nil {
 		return ""
 	}
-	return fmt.Sprintf("%s%d(%v,%v)", h.method, h.steps, h.init, h.extends)
+	return fmt.Sprintf("%s%d%s(%v,%v)", h.method, h.steps, h.stateDir, h.init, h.extends)
+}
+
+// baseCommand returns the part of trainCommand that selects the data, the method and the length.
+func (h *history) baseCommand(dir string) string {
+	return fmt.Sprintf("train --task pairs --data . --batch-size 1 --max-target-length 2 --threads 1 "+
+		"--steps %d --out %s %s", h.steps, dir, lifecycleMethods[h.method])
 }
 
 // trainCommand returns the command that starts the history's job in dir.
 func (h *history) trainCommand(dir, init string) string {
-	command := fmt.Sprintf("train --task pairs --data . --batch-size 1 --max-target-length 2 --threads 1 "+
-		"--metric-for-best loss --eval-every 2 --steps %d --out %s %s", h.steps, dir, lifecycleMethods[h.method])
+	command := h.baseCommand(dir) + " --metric-for-best loss --eval-every 2"
 	if h.init != nil {
 		command += " --init " + init
+	}
+	if h.stateDir != "" {
+		command += " --state-dir " + filepath.Join(dir, h.stateDir)
 	}
 	return command
 }
@@ -227,6 +244,7 @@ func newHistory(t *rapid.T) *history {
 
 func (p *project) Train(t *rapid.T) {
 	r := &userRun{dir: p.newName(), history: newHistory(t)}
+	r.history.stateDir = rapid.SampledFrom([]string{"raft", ""}).Draw(t, "state directory")
 	p.runs = append(p.runs, r)
 	p.start(t, r)
 }
@@ -235,15 +253,29 @@ func (p *project) Repeat(t *rapid.T) { p.complete(t, p.choose(t)) }
 
 func (p *project) Extend(t *rapid.T) {
 	r := p.chooseFinished(t)
-	h := r.history
-	r.history = &history{method: h.method, init: h.init, extends: h, steps: h.steps + 2}
+	r.history = r.history.extended()
 	r.consent = "--resume"
 	p.start(t, r)
 }
 
+func (h *history) extended() *history {
+	return &history{method: h.method, init: h.init, extends: h, steps: h.steps + 2, stateDir: h.stateDir}
+}
+
+// ExtendCopy continues a copy with dpt resume, which knows only what the original has recorded.
+func (p *project) ExtendCopy(t *rapid.T) {
+	copied := p.copyOf(t, p.chooseFinished(t))
+	copied.history = copied.history.extended()
+	p.runs = append(p.runs, copied)
+	mustDo(t, fmt.Sprintf("resume %s --steps %d", copied.dir, copied.history.steps))
+	p.checkCompleted(t, copied)
+}
+
 func (p *project) Overwrite(t *rapid.T) {
 	r := p.choose(t)
+	stateDir := r.history.stateDir
 	r.history = newHistory(t)
+	r.history.stateDir = stateDir
 	r.consent = "--overwrite"
 	p.start(t, r)
 }
@@ -266,14 +298,35 @@ func (p *project) Mistype(t *rapid.T) {
 	r := p.chooseFinished(t)
 	code, log := do(t, r.history.trainCommand(r.dir, r.initFlag)+" --seed 99", 0)
 	require.Equal(t, cli.ExitPermanent, code, log)
-	p.checkRefused(t, r)
+	p.Check(t)
 }
 
-// checkRefused requires that no file has changed, except the log's database. Merely opening that
-// commits a transaction, and an election records a new term.
-func (p *project) checkRefused(t *rapid.T, r *userRun) {
-	r.files["state/raft.db"] = string(testutil.ReadFile(p.outer, r.dir, "state/raft.db"))
+// LoseState repeats a run's command while its state is missing, and then restores that.
+func (p *project) LoseState(t *rapid.T) {
+	r := p.chooseFinished(t)
+	state := filepath.Join(r.dir, cmp.Or(r.history.stateDir, "state"))
+	saved := p.newName()
+	require.NoError(t, os.Rename(state, saved))
+	r.files = readTree(p.outer, r.dir)
+
+	code, log := do(t, r.history.trainCommand(r.dir, r.initFlag), 0)
+	require.Equal(t, cli.ExitPermanent, code, log)
 	p.Check(t)
+
+	require.NoError(t, os.CopyFS(state, os.DirFS(saved)))
+	p.complete(t, r)
+}
+
+// Diverge starts a run whose parameters overflow, in its last step or before it.
+func (p *project) Diverge(t *rapid.T) {
+	dir := p.newName()
+	h := &history{method: "dpt", steps: rapid.IntRange(1, 2).Draw(t, "steps")}
+	code, log := do(t, h.baseCommand(dir)+" --eval-every -1 --warmup 0 --lr 1e30", 0)
+	require.Equal(t, cli.ExitPermanent, code, log)
+
+	f, err := outputs.ReadJobFile(dir)
+	require.NoError(t, err)
+	require.Equal(t, "failed", f.Status)
 }
 
 // Edit adds a line to an output, or to a file of the user's own.
@@ -344,7 +397,7 @@ func (p *project) Restore(t *rapid.T) {
 		return
 	}
 	require.Contains(t, log, "restore the backup to an empty directory")
-	p.checkRefused(t, r)
+	p.Check(t)
 	require.NoError(t, os.RemoveAll(dir))
 	require.NoError(t, os.CopyFS(dir, os.DirFS(backup.dir)))
 	p.complete(t, r)

@@ -2,6 +2,7 @@ package rootcmd_test
 
 import (
 	"io"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -116,4 +117,30 @@ func TestWorkerReportsAMissingModelBeforeAnyJob(t *testing.T) {
 	worker.await(t, "the warning", func() bool {
 		return strings.Contains(worker.log.String(), "--model cannot be read")
 	})
+}
+
+func TestCopyNeedsItsOwnState(t *testing.T) {
+	testutil.Watchdog(t)
+	t.Chdir(t.TempDir())
+	cmdtest.WriteFile(t, ".", "train.jsonl", `{"source":"a","target":"b"}`)
+	run := func(want int, command string) string {
+		t.Helper()
+		var log testutil.Output
+		code := cli.Run(t.Context(), rootcmd.New(), strings.Fields(command), cli.IO{Out: io.Discard, Err: &log})
+		require.Equalf(t, want, code, "%s:\n%s", command, log.String())
+		return log.String()
+	}
+
+	run(cli.ExitDone, "train --task pairs --data . --out original --state-dir outside --steps 1 --batch-size 1 "+
+		"--prompt-length 2 --max-target-length 2")
+	require.NoError(t, os.CopyFS("copy", os.DirFS("original")))
+	before := readTree(t, "outside")
+	assert.Contains(t, run(cli.ExitPermanent, "resume copy --steps 3"), "it is a copy of the run in")
+
+	require.NoError(t, os.CopyFS("copy/state", os.DirFS("outside")))
+	run(cli.ExitDone, "resume copy --steps 3")
+	assert.True(t, maps.Equal(before, readTree(t, "outside")), "the original's state has changed")
+
+	require.NoError(t, os.Rename("original", "moved"))
+	run(cli.ExitDone, "resume moved --steps 2")
 }

@@ -26,8 +26,7 @@ func (o *options) explain(cmd *cli.Command, err error) error {
 	case isAny(err, coordinator.ErrDiskHung, coordinator.ErrLoadHung, coordinator.ErrNoLeader,
 		coordinator.ErrOnlyThisReplica):
 		return &cli.FaultyError{Err: withRemedy(err)}
-	case isAny(err, coordinator.ErrGaveUp, coordinator.ErrOtherCA, coordinator.ErrNoLocks, coordinator.ErrFormat,
-		outputs.ErrOtherOutputs):
+	case isAny(err, coordinator.ErrOtherCA, coordinator.ErrNoLocks, coordinator.ErrFormat, outputs.ErrOtherOutputs):
 		return fault.Permanent(withRemedy(err))
 	}
 

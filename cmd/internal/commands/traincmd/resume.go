@@ -145,10 +145,9 @@ func readResumable(dir string, r resumeOptions) (*outputs.JobFile, error) {
 	if err := f.Request.CheckFormat(); err != nil {
 		return nil, err
 	}
-	// A replica that has lost its state gets it from the others.
-	replicated := f.Flags["peers"] != "" || f.Flags["peers-dns"] != ""
-	if _, err := os.Stat(cmp.Or(f.Flags["state-dir"], filepath.Join(dir, "state"))); err != nil && !replicated {
-		return nil, fmt.Errorf("%w; restore the state, or start a new run from the adapter with --init", err)
+	f.Flags = maps.Collect(maps.All(f.Flags)) // A run of the Go API may have none.
+	if err := locateState(dir, f.Flags); err != nil {
+		return nil, err
 	}
 
 	// Like dpt train, a command that is repeated after its last step completes the outputs.
@@ -166,7 +165,6 @@ func readResumable(dir string, r resumeOptions) (*outputs.JobFile, error) {
 		f.Request.Model = hub.NameOf(f.Request.Model) // Download the same commit again.
 	}
 
-	f.Flags = maps.Collect(maps.All(f.Flags)) // A run of the Go API may have none.
 	f.Flags["steps"] = fmt.Sprint(f.Request.Steps)
 	f.Flags["epochs"] = fmt.Sprint(f.Request.Epochs)
 	if r.Threads > 0 {
@@ -179,4 +177,42 @@ func readResumable(dir string, r resumeOptions) (*outputs.JobFile, error) {
 		delete(f.Flags, "peers") // They were derived from it.
 	}
 	return f, nil
+}
+
+// locateState sets the state directory in the recorded flags of the run in dir, which may have been
+// copied or moved since.
+func locateState(dir string, flags map[string]string) error {
+	state := cmp.Or(flags["state-dir"], "state")
+	own := filepath.Join(dir, "state")
+	switch {
+	case !filepath.IsAbs(state):
+		state = filepath.Join(dir, state)
+	case isCopyOf(dir, flags["out"], state):
+		if _, err := os.Stat(own); err != nil {
+			return fmt.Errorf("it is a copy of the run in %s, whose state is in %s; copy that directory to %s",
+				flags["out"], state, own)
+		}
+		state = own
+	}
+	if flags["state-dir"] != "" {
+		flags["state-dir"] = state
+	}
+
+	// A replica that has lost its state gets it from the others.
+	replicated := flags["peers"] != "" || flags["peers-dns"] != ""
+	if _, err := os.Stat(state); err != nil && !replicated {
+		return fmt.Errorf("%w; restore the state, or start a new run from the adapter with --init", err)
+	}
+	return nil
+}
+
+// isCopyOf reports whether original is another directory than dir, and still has a run with this state.
+func isCopyOf(dir, original, state string) bool {
+	dirInfo, errDir := os.Stat(dir)
+	originalInfo, errOriginal := os.Stat(original)
+	if errDir != nil || errOriginal != nil || os.SameFile(dirInfo, originalInfo) {
+		return false
+	}
+	f, _ := outputs.ReadJobFile(original) // An unreadable file is no run.
+	return f != nil && f.Flags["state-dir"] == state
 }

@@ -30,6 +30,7 @@ func newTrainCommand(cfg *coordinator.Config, o *options, log *cli.Log) (*cli.Co
 	jobFlags := jobflags.Bind(cmd)
 
 	o.local = true
+	cfg.Private = true
 	g := cmd.Group("Workers")
 	g.Int(&cfg.Nodes, "nodes", "start `N` workers that share the CPUs; does not affect results", cli.Between(1, 1<<12)).
 		Alias("workers")
