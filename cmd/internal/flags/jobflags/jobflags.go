@@ -80,7 +80,8 @@ func Bind(cmd *cli.Command) *Flags {
 	g.String(&s.InitText, "init-text", "initialize from the token embeddings of `TEXT`, repeated to the prompt length",
 		cli.NotEmpty).DefaultText("--init-from")
 	g.String(&s.Init, "init", "initialize from `RUN`: a run directory or an adapter, whose model, method, sizes, "+
-		"optimizer and rate become the defaults; it is the result unless training improves on it").DefaultText("--init-from")
+		"optimizer and rate become the defaults; it is the result unless training improves on it").
+		DefaultText("--init-from")
 
 	g = f.group("LoRA")
 	g.Int(&s.LoRARank, "lora-r", "set the rank of the updates", notZero).
