@@ -14,7 +14,7 @@ import (
 
 // These are the values of Settings.Head.
 const (
-	HeadAuto   = "auto"   // Choose by the task; see docs/how-to/methods.md.
+	HeadAuto   = "auto"   // Choose by the task; see docs/reference/methods.md.
 	HeadLinear = "linear" // Classify the pooled encoder output.
 	HeadLM     = "lm"     // Use the decoder and its language modeling head.
 )

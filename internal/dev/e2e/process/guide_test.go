@@ -40,7 +40,7 @@ func commandsIn(text string) (commands []string) {
 // Lines and Parquet must give the same prompt.
 func TestTaskConfigGuide(t *testing.T) {
 	t.Parallel()
-	section := sectionOf(t, "docs/how-to/data.md", "Task configs")
+	section := sectionOf(t, "docs/how-to/data.md", "Write a task config")
 	data := regexp.MustCompile(`sh docs/examples/.*`).FindString(section)
 	require.NotEmpty(t, data)
 	commands := commandsIn(section)
