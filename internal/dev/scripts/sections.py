@@ -1,43 +1,30 @@
-"""Updates the marker-delimited sections of BENCHMARKS.md, README.md and the results pages."""
+"""Updates the generated sections of the documentation, which are delimited by markers."""
 
 import pathlib
 
-FILE = pathlib.Path(__file__).resolve().parents[3] / "BENCHMARKS.md"
-TITLE = "# Benchmarks\n"
+ROOT = pathlib.Path(__file__).resolve().parents[3]
 
 
-def write(name, text, path=FILE):
-    """Replaces the section of that name, or appends it. The other sections stay as they are."""
-    path = pathlib.Path(path)
+def write(name, text):
+    """Replaces the section of that name on every page that shows it."""
     begin, end = f"<!-- begin {name} -->\n", f"<!-- end {name} -->\n"
-    whole = path.read_text() if path.exists() else TITLE
-    section = begin + text.strip("\n") + "\n" + end
-    if begin in whole:
-        before, rest = whole.split(begin, 1)
+    pages = [*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")]
+    showing = [page for page in pages if begin in page.read_text()]
+    if not showing:
+        raise SystemExit(f"no page has the section {name}; add its markers to a page in docs/results")
+
+    for page in showing:
+        before, rest = page.read_text().split(begin, 1)
         if end not in rest:
-            raise SystemExit(f"{path}: found {begin.strip()} without {end.strip()}, want both")
-        whole = before + section + rest.split(end, 1)[1]
-    else:
-        whole = whole.rstrip("\n") + "\n\n" + section
-    path.write_text(whole)
+            raise SystemExit(f"{page}: found {begin.strip()} without {end.strip()}, want both")
+        page.write_text(before + begin + text.strip("\n") + "\n" + end + rest.split(end, 1)[1])
 
 
-def write_table(name, header, rows, path=FILE):
+def write_table(name, header, rows):
     """Replaces a section with a Markdown table."""
     lines = ["| " + " | ".join(map(str, row)) + " |" for row in [header, *rows]]
     lines.insert(1, "|---" * len(header) + "|")
-    write(name, "\n".join(lines), path)
-
-
-def write_result(name, header, rows):
-    """Replaces a table of results on every page that shows it."""
-    root = FILE.parent
-    pages = [root / "README.md", root / "docs/results.md", *(root / "docs/results").rglob("*.md")]
-    showing = [page for page in pages if f"<!-- begin {name} -->" in page.read_text()]
-    if not showing:
-        raise SystemExit(f"no page has the section {name}; add its markers to a page in docs/results")
-    for page in showing:
-        write_table(name, header, rows, page)
+    write(name, "\n".join(lines))
 
 
 def cpu():

@@ -27,7 +27,7 @@ func TestWeakScaling(t *testing.T) {
 	assert.LessOrEqual(t, got, 1.02*want)
 }
 
-// TestReCoRDProjection generates the projection in BENCHMARKS.md: the default job on T5-Large, on
+// TestReCoRDProjection generates the projection in docs/results/cluster: the default job on T5-Large, on
 // GPUs that share a 10 Gbit/s network. Only the time of a pass is assumed; the protocol is the real
 // one.
 func TestReCoRDProjection(t *testing.T) {

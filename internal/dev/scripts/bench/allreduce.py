@@ -1,4 +1,4 @@
-"""Benchmarks the all-reduce of dpt, Gloo and Open MPI over loopback, and updates BENCHMARKS.md.
+"""Benchmarks the all-reduce of dpt, Gloo and Open MPI over loopback, and updates docs/results/speed.md.
 
     python allreduce.py [--rounds 5] [--steps 2000]
 
@@ -33,7 +33,6 @@ def main():
     p.add_argument("--rounds", type=int, default=5)
     p.add_argument("--steps", type=int, default=2000, help="all-reduces per library and round")
     p.add_argument("--go", default="go")
-    p.add_argument("--out", default=str(sections.FILE))
     args = p.parse_args()
     with tempfile.TemporaryDirectory() as dir:
         ours, mpi = pathlib.Path(dir, "allreduce.test"), pathlib.Path(dir, "allreduce")
@@ -47,7 +46,7 @@ def main():
                 got[name].append(program())
                 print(f"round {r + 1}, {name}: {got[name][-1]}", file=sys.stderr)
     text = report(args, got)
-    sections.write("all-reduce", text, args.out)
+    sections.write("all-reduce", text)
     print(text)
 
 

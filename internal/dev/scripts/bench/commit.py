@@ -1,5 +1,5 @@
 """Benchmarks per-step commits and the leader's cost with many workers, and updates
-BENCHMARKS.md.
+docs/results/speed.md.
 
     python commit.py [--steps 300] [--go go]
 
@@ -18,7 +18,6 @@ def main():
     p = argparse.ArgumentParser(description=__doc__.split("\n\n")[0])
     p.add_argument("--steps", type=int, default=300, help="number of 300 ms steps")
     p.add_argument("--go", default="go")
-    p.add_argument("--out", default=str(sections.FILE))
     args = p.parse_args()
     commit = bench(args.go, "^BenchmarkStepsWithCommit$", args.steps)["BenchmarkStepsWithCommit"]
     workers = bench(args.go, "^BenchmarkWorkers$", 50)
@@ -37,14 +36,14 @@ def main():
     for name, m in workers.items():
         lines.append(f"| {name.split('/')[1]} | {m['cpu-ms']:.1f} ms | {m['wire-ms']:.1f} ms | {m['heap-MB']:.0f} MB |")
     text = "\n".join(lines)
-    sections.write("coordinator", text, args.out)
+    sections.write("coordinator", text)
     print(text)
 
 
 def bench(go, pattern, times):
     """Returns the metrics of the matching benchmarks, by name and unit."""
     out = subprocess.check_output([go, "test", "-run", "^$", "-bench", pattern, "-benchtime", f"{times}x", "-timeout",
-                                   "60m", "./coordinator/internal/leader"], cwd=sections.FILE.parent, text=True)
+                                   "60m", "./coordinator/internal/leader"], cwd=sections.ROOT, text=True)
     rows = [line.split(None, 2) for line in out.splitlines() if line.startswith("Benchmark")]
     return {re.sub(r"-\d+$", "", name): {unit: float(v) for v, unit in re.findall(r"([0-9.e+-]+) (\S+)", values)}
             for name, _, values in rows}

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Benchmarks a decoder-only model on one thread, in CPU time, and updates BENCHMARKS.md.
+"""Benchmarks a decoder-only model on one thread, in CPU time, and updates docs/results/speed.md.
 
     decoders.py DPT DATA WORK generation RUN LLAMA_SERVER
     decoders.py DPT DATA WORK memory

@@ -4,7 +4,7 @@
     python inference.py batch DPT MODEL_DIR CT2_DIR banking77/test.csv [ROUNDS]
     python inference.py latency DPT RUN [REQUESTS]
 
-Both use two threads and print table rows for BENCHMARKS.md. RUN must have labels and no head.
+Both use two threads and print table rows for docs/results/speed.md. RUN must have labels and no head.
 """
 
 import concurrent.futures

@@ -1,8 +1,8 @@
-"""Benchmarks training steps of dpt and PyTorch on published checkpoints, and updates BENCHMARKS.md.
+"""Benchmarks training steps of dpt and PyTorch on published checkpoints, and updates their tables.
 
     python peer.py ../../../../bin/dpt SUPERGLUE_DIR
 
-Run it on an idle machine. BENCHMARKS.md describes the method.
+Run it on an idle machine. docs/results/speed.md describes the method.
 """
 
 import argparse

@@ -1,4 +1,4 @@
-"""Benchmarks dpt serve against a minimal PEFT server, and updates BENCHMARKS.md.
+"""Benchmarks dpt serve against a minimal PEFT server, and updates docs/results/speed.md.
 
     python serve.py --dpt ../../../../bin/dpt --model DIR [--answers 2,8,32] [--clients 16] [--requests 96] [--rounds 3]
 
@@ -48,7 +48,6 @@ def main():
     p.add_argument("--rounds", type=int, default=3)
     p.add_argument("--threads", type=int, default=2)
     p.add_argument("--words", type=int, default=40, help="of a text, each of one token")
-    p.add_argument("--out", default=str(sections.FILE))
     args = p.parse_args()
     with tempfile.TemporaryDirectory() as directory:
         make_adapters(args, pathlib.Path(directory))
@@ -63,7 +62,7 @@ def main():
                     print(f"{tokens} tokens, {name}: {result[0]:.2f} requests/s, {result[1]:.2f} CPU seconds each",
                           flush=True)
                 equal += [ours == theirs for ours, theirs in zip(*texts.values())]
-    sections.write("serving", report(args, results, equal), args.out)
+    sections.write("serving", report(args, results, equal))
 
 
 def commands(args, directory):

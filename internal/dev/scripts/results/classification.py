@@ -174,7 +174,7 @@ def render():
         method = {"dpt": "head, then DPT", "head": "head"}[ours["method"]]
         rows.append([title, f"{ours['rows']:,}", *scores, method, f"{ours['cpu_seconds'] / 60:.1f}"])
     header = ["Data set", "Rows", "dpt", "TF-IDF", "scikit-learn", "Method", "CPU minutes"]
-    encoders.sections.write_result("classification", header, rows)
+    encoders.sections.write_table("classification", header, rows)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Renders the cluster benchmarks' tables in BENCHMARKS.md and their plots in docs/images."""
+"""Renders the cluster benchmarks' tables in the documentation, and their plots in docs/images."""
 
 import collections
 import json
@@ -127,34 +127,36 @@ def plot_scaling(scaling):
 
 def write_jobs():
     """Compares each whole job with one worker's, whose time is the sum of the delays if it was not run."""
-    jobs = {(job["task"], job["version"], job["workers"]): job for job in read("job")}
-    downloads = {(run["version"], run["workers"]): run["start_s"]
-                 for run in read("start") if run["uplink_mbit"] == 1000}
+    # A later run replaces an earlier one.
+    jobs = {(job["task"], job["workers"]): job for job in read("job")}
+    downloads = {run["workers"]: run["start_s"] for run in read("start") if run["uplink_mbit"] == 1000}
 
     rows = []
-    for (task, version, workers), job in sorted(jobs.items()):
-        alone = jobs.get((task, version, 1))
+    for (task, workers), job in sorted(jobs.items()):
+        alone = jobs.get((task, 1))
         if not alone:
             alone = {"start_s": job["start_s"], "total_s": job["start_s"] + sum(job["serial"].values())}
 
         uncached = ""
-        if (version, workers) in downloads and (version, 1) in downloads:
-            total_s = job["total_s"] - job["start_s"] + downloads[version, workers]
-            alone_s = alone["total_s"] - alone["start_s"] + downloads[version, 1]
+        if workers in downloads and 1 in downloads:
+            total_s = job["total_s"] - job["start_s"] + downloads[workers]
+            alone_s = alone["total_s"] - alone["start_s"] + downloads[1]
             uncached = f"{total_s:,.0f} ({alone_s / total_s:.1f}×)"
         phases = [f"{job[phase]:,.0f}" for phase in ("start_s", "steps_s", "evaluations_s")]
-        rows.append([task.upper(), version, workers, *phases,
+        rows.append([task.upper(), workers, *phases,
                      f"{job['total_s']:,.0f} ({alone['total_s'] / job['total_s']:.1f}×)", uncached])
-    header = ["Task", "Version", "Workers", "Start", "Steps", "Evaluations", "Whole job", "Without a cached model"]
+    header = ["Task", "Workers", "Start", "Steps", "Evaluations", "Whole job", "Without a cached model"]
     sections.write_table("jobs", header, rows)
 
 
 def write_cpu():
+    runs = read("cpu")
     times = collections.defaultdict(list)
-    for run in read("cpu"):
-        times[METHODS[run["method"]], run["version"]].append(f"{run['step_ms']:.0f}")
-    sections.write_table("cpu", ["Method", "Version", "CPU time per worker and step in each run, ms"],
-                         [[*cell, ", ".join(runs)] for cell, runs in times.items()])
+    for run in runs:
+        if run["version"] == runs[-1]["version"]:
+            times[METHODS[run["method"]]].append(f"{run['step_ms']:.0f}")
+    sections.write_table("cpu", ["Method", "CPU time per worker and step in each run, ms"],
+                         [[method, ", ".join(cells)] for method, cells in times.items()])
 
 
 def write_calibration():
@@ -178,14 +180,14 @@ def write_calibration():
 
 def write_projection():
     """Adds the measured costs of the host to the simulated steps, without any overlap."""
-    runs = read("gpu_host")
-    header = ["Method", "Version", "Micro-batch", "Download, MB", "GPU idle, ms", "CPU while idle, ms"]
+    runs = {run["method"]: run for run in read("gpu_host")}  # A later run replaces an earlier one.
+    header = ["Method", "Micro-batch", "Download, MB", "GPU idle, ms", "CPU while idle, ms"]
     sections.write_table("host", header, [
-        [METHODS[run["method"]], run["version"], run["micro_batch"], f"{run['download_mb']:.0f}",
+        [METHODS[method], run["micro_batch"], f"{run['download_mb']:.0f}",
          f"{run['idle_ms']:.0f}", f"{run['idle_cpu_ms']:.0f}"]
-        for run in sorted(runs, key=lambda run: (run["method"], run["version"])) if "idle_ms" in run])
+        for method, run in sorted(runs.items()) if "idle_ms" in run])
 
-    host = next(run for run in runs if run["method"] == "dpt")
+    host = runs["dpt"]
     split_s = host["evaluation_cpu"] + 8e-6 * host["evaluation_launches"] + host["evaluation_flops"] / 60e12
     splits = 1 + 11 * 500 / 10_000  # The baseline and ten evaluations use a sample.
     fixed_s = host["coordinator_start_s"] + host["worker_start_s"] + splits * split_s

@@ -268,7 +268,7 @@ def tables():
                     *(f"{r[split][metric]:.1f}" if split in r else ""
                       for split, metric in map(str.split, columns))])
         header = ["System", "Flags", "Steps", "CPU minutes", *columns]
-        sections.write_result(group, header, table)
+        sections.write_table(group, header, table)
 
 
 OTHERS = {

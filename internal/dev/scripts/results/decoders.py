@@ -143,8 +143,8 @@ def report(results):
             r, ours = results[name[5:]], results[name.rpartition(":")[2]]
             label = VARIANTS[ours["variant"]][0] + ("" if r is ours else ", in PEFT")
             scores.append([label, f"{ours['rate']:g}", r["steps"], f"{r['cpu_seconds']:.0f}", *cells])
-    sections.write_result("decoder-rates", ["Method", "Parameters", "Validation loss by learning rate"], rates)
-    sections.write_result("decoder-scores", ["Method", "Rate", "Steps", "CPU seconds", "EM", "F1"], scores)
+    sections.write_table("decoder-rates", ["Method", "Parameters", "Validation loss by learning rate"], rates)
+    sections.write_table("decoder-scores", ["Method", "Rate", "Steps", "CPU seconds", "EM", "F1"], scores)
 
 
 if __name__ == "__main__":

@@ -259,21 +259,21 @@ def render():
         seconds = " / ".join(", ".join(f"{s:.0f}" for s in r.get("rounds", [r["cpu_seconds"]])) for r in both)
         rows.append([name, f"{done[name]['rows']:,}", *cells, seconds])
     header = ["Data set", "Rows", "Accuracy or micro-F1", "Macro-F1", "CPU seconds by round"]
-    sections.write_result("encoders", header, rows)
+    sections.write_table("encoders", header, rows)
     rows = [[f"`{r['flags'].replace(' --steps 300 --eval-every 300', '').replace(MINILM + ' ', '')}`",
              *(f"{e['accuracy']:.1f}, {e['loss']:.3f}" for e in (r["validation"][0], r["validation"][-1])),
              f"{r['cpu_seconds'] / 60:.1f}"] for r in (done[name] for name in SEARCH if name in done)]
-    sections.write_result("encoder-search", ["Flags", "Fitted head", "Last step", "CPU minutes"], rows)
+    sections.write_table("encoder-search", ["Flags", "Fitted head", "Last step", "CPU minutes"], rows)
     rows = [[f"`{r['flags'].replace('sentence-transformers/', '')}`",
              f"{r['test']['accuracy']:.2f}",
              f"{r['cpu_seconds'] / 60:.1f}"] for r in (done[name] for name in LARGE if name in done)]
-    sections.write_result("encoder-large", ["Flags", "Test accuracy", "CPU minutes"], rows)
+    sections.write_table("encoder-large", ["Flags", "Test accuracy", "CPU minutes"], rows)
     rows = [[n, *(f"{r['test']['accuracy']:.1f} in {r['cpu_seconds']:.0f} s"
                   for r in (done[f"few-{n}"]["dpt"], done[f"few-{n}"]["python"], done[f"setfit-{n}"]))]
             for n in (1, 2, 3) if f"setfit-{n}" in done]
-    sections.write_result("encoder-few", ["Sample", "dpt", "scikit-learn", "SetFit"], rows)
+    sections.write_table("encoder-few", ["Sample", "dpt", "scikit-learn", "SetFit"], rows)
     rows = [[name, ", ".join(map(str, rates))] for name, rates in done["serving"].items()]
-    sections.write_result("encoder-serving", ["System", "Texts per CPU second, three rounds"], rows)
+    sections.write_table("encoder-serving", ["System", "Texts per CPU second, three rounds"], rows)
 
 
 if __name__ == "__main__":

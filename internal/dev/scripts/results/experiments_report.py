@@ -151,6 +151,6 @@ if __name__ == "__main__":
     for table in shapes, rates, baselines, methods, paper, rounding, budget, capacity, results:
         header, rows = table()
         if rows:
-            sections.write_result("defaults-" + table.__name__, header, rows)
+            sections.write_table("defaults-" + table.__name__, header, rows)
     if any(compared()):
         plot()

@@ -113,8 +113,8 @@ def scores():
         task_row("Untuned model", list(map(untuned, runs))),
         task_row("Paper: prompt tuning", PAPER["pt"]),
         task_row("Paper: DPT", PAPER["dpt"]),
-        task_row("Default, best step", list(map(best, runs))),
-        task_row("Default, last step", list(map(final, runs))),
+        task_row("dpt, best step", list(map(best, runs))),
+        task_row("dpt, last step", list(map(final, runs))),
         ["Steps", *(f"{run['steps']:,}" for run in runs), ""],
         task_row("CPU minutes", list(map(minutes, runs))),
     ]
@@ -282,7 +282,7 @@ def plot():
 
 def render():
     for table in (scores, paper_recipe, selection, few_shot, few_shot_search, wsc, base, large, runs, held_out):
-        sections.write_result(table.__name__, *table())
+        sections.write_table(table.__name__, *table())
     plot()
 
 

@@ -140,7 +140,7 @@ def main():
     rows = [measure(runner, data, setting) for data in TARGETS for setting in SETTINGS]
     header = ["Holdout", "Score to reach", "Setting", "Rate", "Steps", "Exact match", "CPU seconds"]
     if options.results == RESULTS:
-        sections.write_result("time-to-accuracy", header, rows)
+        sections.write_table("time-to-accuracy", header, rows)
     else:
         for row in header, *rows:
             print(*row, sep="\t")
