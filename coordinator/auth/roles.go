@@ -15,7 +15,7 @@ type Role string
 // A certificate may carry any number of these roles.
 const (
 	Replica Role = "replica" // Replica may join the raft group and call other replicas.
-	Worker  Role = "worker"  // Worker may join jobs and the all-reduce group.
+	Worker  Role = "worker"  // Worker may join the job and the all-reduce group.
 	User    Role = "user"    // User may watch the job, download outputs and list replicas.
 	Admin   Role = "admin"   // Admin implies User, and may manage replicas and join tokens.
 )

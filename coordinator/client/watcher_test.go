@@ -91,7 +91,7 @@ func TestWatcherKeepsTheSpecOfItsJob(t *testing.T) {
 	}
 
 	assert.Equal(t, "{}", specAfter(&coordpb.Job{Id: "1", Status: "finished"}))
-	assert.Empty(t, specAfter(&coordpb.Job{Id: "2", Status: "queued"}))
+	assert.Empty(t, specAfter(&coordpb.Job{Id: "2", Status: coordpb.StatusPending}))
 }
 
 // silentJobs serves streams that block until they are canceled.

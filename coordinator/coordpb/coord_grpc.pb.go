@@ -37,8 +37,8 @@ type CoordinatorClient interface {
 	// if the worker is incompatible or evicted, and UNAVAILABLE if the worker should retry. In the
 	// last case, the status details may contain a Redirect.
 	//
-	// The first response is Welcome, Idle if no job is running, or Finish if the standalone job has
-	// ended. A later Welcome starts the next job.
+	// The first response is Welcome, or Finish if the job has ended. While the job is loading, it is
+	// Idle, and a Welcome follows.
 	Session(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[WorkerMessage, CoordinatorMessage], error)
 	// Tunnel relays the bytes of an all-reduce connection to a worker that accepts none. The caller's
 	// first frame names that worker, which receives a TunnelRequest and calls Tunnel with its ticket.
@@ -89,8 +89,8 @@ type CoordinatorServer interface {
 	// if the worker is incompatible or evicted, and UNAVAILABLE if the worker should retry. In the
 	// last case, the status details may contain a Redirect.
 	//
-	// The first response is Welcome, Idle if no job is running, or Finish if the standalone job has
-	// ended. A later Welcome starts the next job.
+	// The first response is Welcome, or Finish if the job has ended. While the job is loading, it is
+	// Idle, and a Welcome follows.
 	Session(grpc.BidiStreamingServer[WorkerMessage, CoordinatorMessage]) error
 	// Tunnel relays the bytes of an all-reduce connection to a worker that accepts none. The caller's
 	// first frame names that worker, which receives a TunnelRequest and calls Tunnel with its ticket.

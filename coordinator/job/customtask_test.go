@@ -14,7 +14,7 @@ import (
 	"github.com/dptune/dpt/dataset"
 )
 
-// A custom task's spec is independent of the file format, survives the queue's encoding, and
+// A custom task's spec is independent of the file format, survives its encoding, and
 // changes with its config.
 func TestCustomTask(t *testing.T) {
 	load := func(labels string, files ...string) (*job.Job, error) {

@@ -22,7 +22,6 @@ type Settings struct {
 	Model     string // Model is a Transformers model directory. Empty selects the embedded model.
 	Tokenizer string // Tokenizer is a file or directory. Empty selects the model's tokenizer.
 	// Data is a data directory. Empty selects the embedded data set, which only a toy model may use.
-	// A queue also accepts a dataset on the hub; see hub.DataPrefix.
 	Data string
 	// ValData is a file or directory with the validation split, if that is not in Data.
 	ValData   string `json:",omitempty"`

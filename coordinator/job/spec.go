@@ -173,7 +173,7 @@ func DiffSpec(stored []byte, want Spec) (string, error) {
 	}
 
 	have.Model = want.Model
-	have.PoolDigest = want.PoolDigest // TrainDigest covers it, and jobs of version 0.6 lack it.
+	have.PoolDigest = want.PoolDigest // TrainDigest covers what the job uses of it.
 	var diffs []string
 	haveStruct := reflect.ValueOf(have)
 	wantStruct := reflect.ValueOf(want)

@@ -1,5 +1,5 @@
 // Package resolver turns what a user chose into the complete settings of a job. The command line,
-// the queue, sweeps and the Go API all use it, so equal choices always train the same job.
+// sweeps and the Go API all use it, so equal choices always train the same job.
 //
 // [Resolve] is the only code that assigns a default, and it is pure. For each setting it takes the
 // first of these that applies: the user's choice, the initial adapter's value, and the recipe's

@@ -23,8 +23,8 @@ func Report(ctx context.Context, format string, args ...any) {
 }
 
 // advances belongs to the process and not to a context, because the readers of rows and tensors
-// have none. Its only use is to tell a slow load from a hung one, and a process loads one
-// standalone job.
+// have none. Its only use is to tell a slow load from a hung one, and a process loads one job
+// at a time.
 var advances atomic.Uint64
 
 // Advance records that a load has made progress, such as by reading a few rows or a tensor.

@@ -12,7 +12,7 @@ import (
 	"github.com/dptune/dpt/internal/testutil"
 )
 
-// openLeader returns a standalone replica that has elected itself. Package replicatest cannot serve
+// openLeader returns a single replica that has elected itself. Package replicatest cannot serve
 // these tests, because it imports this package.
 func openLeader(t *testing.T) *Node {
 	t.Helper()

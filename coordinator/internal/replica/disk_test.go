@@ -23,7 +23,7 @@ import (
 // logFile is the name of the log's file in a state directory.
 const logFile = "raft.db"
 
-// open opens a standalone replica.
+// open opens a single replica.
 func open(dir string) (*replica.Node, error) {
 	return replica.Open(dir, replica.Storage{}, nil, 0, slog.New(slog.DiscardHandler))
 }

@@ -130,11 +130,11 @@ func (n *Node) identify(rep *Replication, existing bool, dir string) (*identity,
 		}
 
 		return i, i.save(n.log)
-	case i.Replica == id || i.Replica == standaloneID:
+	case i.Replica == id || i.Replica == singleID:
 		return i, nil
 	case rep == nil:
 		return nil, fmt.Errorf("the log belongs to replica %s of %s; start it with its ID and peers, or convert %s "+
-			"to a standalone coordinator with dpt coord recover", i.Replica, members(i), dir)
+			"to a single coordinator with dpt coord recover", i.Replica, members(i), dir)
 	}
 
 	return nil, fmt.Errorf("the log belongs to replica %s, not %s; use the ID %s or another state directory",

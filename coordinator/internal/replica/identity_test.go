@@ -84,7 +84,7 @@ func TestOtherAddresses(t *testing.T) {
 	s.commit(6)
 }
 
-// A standalone coordinator's log can seed three replicas.
+// A single coordinator's log can seed three replicas.
 func TestOneBecomesThree(t *testing.T) {
 	t.Parallel()
 	s := newReplicaSet(t)

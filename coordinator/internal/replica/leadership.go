@@ -144,7 +144,7 @@ func (n *Node) forgetSilentLeader() {
 }
 
 // HandOver transfers leadership to the replica with the given ID, or to any if that is empty. It
-// waits at most transferTimeout, and does nothing on a follower or a standalone replica.
+// waits at most transferTimeout, and does nothing on a follower or a single replica.
 func (n *Node) HandOver(id string, logger *slog.Logger) {
 	if n.Alone() || !n.IsLeader() {
 		return

@@ -35,7 +35,7 @@ type Node struct {
 	releaseWaiters func()        // releaseWaiters closes stopping. It is idempotent.
 
 	// The remaining fields are used only with replication.
-	transport  *transport    // transport is nil on a standalone replica.
+	transport  *transport    // transport is nil on a single replica.
 	fresh      time.Duration // fresh is how long the last contact with the leader stays valid.
 	addr       string        // addr is this replica's raft address.
 	workerAddr string        // workerAddr is the address that this replica advertises.
@@ -129,7 +129,7 @@ func (n *Node) removed() bool {
 // ID is this replica's name.
 func (n *Node) ID() string { return string(n.id) }
 
-// Alone reports whether this is a standalone replica without peers.
+// Alone reports whether this is a replica without peers.
 func (n *Node) Alone() bool { return n.transport == nil }
 
 // StartedEmpty reports whether the state directory held no log when this process opened it.

@@ -23,8 +23,8 @@ import (
 )
 
 const (
-	// standaloneID is the ID of a replica without peers.
-	standaloneID = "coordinator"
+	// singleID is the ID of a replica without peers.
+	singleID = "coordinator"
 	// cachedLogs is the number of recent entries cached for lagging followers.
 	cachedLogs = 32
 	// maxAppendBytes bounds the entries of one append to a follower.
@@ -84,7 +84,7 @@ func (r *Replication) addr() (string, error) {
 }
 
 // Open starts the replica whose state is in dir, creating it if necessary. A nil rep selects
-// standalone mode. stateSize is the typical size of an entry in bytes. The caller must close the
+// a single replica. stateSize is the typical size of an entry in bytes. The caller must close the
 // Node.
 func Open(
 	dir string,
@@ -128,7 +128,7 @@ func Open(
 
 	leadership := make(chan bool, 8)
 	n := &Node{
-		id:             standaloneID,
+		id:             singleID,
 		machine:        newMachine(fail),
 		log:            &checkedLog{path: path, store: storage.Log, fail: fail},
 		logger:         logger,
@@ -196,8 +196,8 @@ func Open(
 // connect creates the transport and sets raft's timeouts to match.
 func (n *Node) connect(conf *raft.Config, rep *Replication) raft.Transport {
 	if rep == nil {
-		// A standalone replica needs no network and can elect itself immediately.
-		_, alone := raft.NewInmemTransport(standaloneID)
+		// A single replica needs no network and can elect itself immediately.
+		_, alone := raft.NewInmemTransport(singleID)
 		timeout := 50 * time.Millisecond
 		conf.HeartbeatTimeout = timeout
 		conf.ElectionTimeout = timeout
@@ -256,7 +256,7 @@ func (n *Node) start(conf *raft.Config, snapshots raft.SnapshotStore, rep *Repli
 	// admission.
 	n.machine.admittedAfter(n.joiner.self.Since)
 	if existing && n.joiner.self.Replica != string(n.id) {
-		// A standalone coordinator's log seeds a replicated cluster.
+		// A single coordinator's log seeds a replicated cluster.
 		self := raft.Server{ID: n.id, Address: raft.ServerAddress(n.addr)}
 		if err := takeOver(conf, n.log, snapshots, self); err != nil {
 			return err
@@ -265,7 +265,7 @@ func (n *Node) start(conf *raft.Config, snapshots raft.SnapshotStore, rep *Repli
 		if err := n.joiner.self.save(n.log); err != nil {
 			return err
 		}
-		n.logger.Info("converted a standalone log to a replica's; start the other replicas with empty "+
+		n.logger.Info("converted the log of a single coordinator; start the other replicas with empty "+
 			"state directories",
 			"replica", n.joiner.self.Replica)
 	}
@@ -281,7 +281,7 @@ func (n *Node) start(conf *raft.Config, snapshots raft.SnapshotStore, rep *Repli
 
 	initial := n.joiner.self.InitialMembers
 	if rep == nil {
-		initial = []initialMember{{ID: standaloneID, Addr: standaloneID}}
+		initial = []initialMember{{ID: singleID, Addr: singleID}}
 	}
 	if err := completeBootstrap(n.log, initial); err != nil {
 		return err

@@ -71,7 +71,7 @@ func OpenStopped(dir string, logger *slog.Logger) (s *Stopped, err error) {
 	return s, nil
 }
 
-// Peek returns the state of a standalone coordinator's log without changing a file. It returns an
+// Peek returns the state of a single coordinator's log without changing a file. It returns an
 // error only if Open would refuse the directory after writing to it. If there is no readable log, both
 // results are nil, and Open creates one or reports why it cannot.
 func Peek(dir string, logger *slog.Logger) (*fsm.Machine, error) {

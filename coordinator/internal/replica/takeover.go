@@ -35,7 +35,7 @@ type Recovered struct {
 	Total   ids.Step // Total is the job's total number of steps.
 }
 
-// Recover converts a replica's state directory to that of a standalone coordinator after the
+// Recover converts a replica's state directory to that of a single coordinator after the
 // permanent loss of a majority. It assigns a new cluster ID so that old replicas are rejected. dir
 // must not be in use.
 func Recover(dir string, logger *slog.Logger) (r Recovered, err error) {
@@ -74,11 +74,11 @@ func Recover(dir string, logger *slog.Logger) (r Recovered, err error) {
 
 	conf := raft.DefaultConfig()
 	conf.Logger = hclogTo(logger)
-	conf.LocalID = standaloneID
-	if err := takeOver(conf, log, snapshots, raft.Server{ID: standaloneID, Address: standaloneID}); err != nil {
+	conf.LocalID = singleID
+	if err := takeOver(conf, log, snapshots, raft.Server{ID: singleID, Address: singleID}); err != nil {
 		return r, fmt.Errorf("state directory %s: %w", dir, err)
 	}
-	alone := &identity{Replica: standaloneID, Incarnation: rand.Text(), Cluster: rand.Text()}
+	alone := &identity{Replica: singleID, Incarnation: rand.Text(), Cluster: rand.Text()}
 	if err := alone.save(log); err != nil {
 		return r, err
 	}

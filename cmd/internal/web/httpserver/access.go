@@ -33,7 +33,7 @@ func (a access) forProbes(h http.Handler) http.Handler {
 	})
 }
 
-// forUsers applies the same authorization as the jobs service.
+// forUsers applies the same authorization as the job service.
 func (a access) forUsers(h http.Handler) http.Handler {
 	return httpguard.CheckHost(a.host, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {

@@ -254,7 +254,7 @@ func FuzzProbeAccess(f *testing.F) {
 	defer p.Close()
 
 	p.Handle("/", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusTeapot) }))
-	f.Add("POST /jobs/cancel HTTP/1.1\r\nHost: localhost\r\nX-Forwarded-For: 127.0.0.1\r\n\r\n")
+	f.Add("POST /steps HTTP/1.1\r\nHost: localhost\r\nX-Forwarded-For: 127.0.0.1\r\n\r\n")
 	f.Add("GET /metrics/%2e%2e/ HTTP/1.1\r\nHost: [::1]\r\n\r\n")
 
 	f.Fuzz(func(t *testing.T, raw string) {

@@ -76,8 +76,7 @@ def free_address():
 
 
 def cpu_seconds(process):
-    """Includes the subprocess that holds a job's data."""
-    return sum(sum(p.cpu_times()[:4]) for p in [process, *process.children()])
+    return sum(process.cpu_times()[:2])
 
 
 def get(address, path):
