@@ -240,7 +240,7 @@ func (m *Member) request(ctx context.Context, cc *ClientCredentials, csr []byte)
 	}
 
 	if len(refusals) == len(m.cfg.Addrs) {
-		return nil, &JoinError{fmt.Errorf("%s; use the address and the token that the coordinator printed",
+		return nil, &JoinError{fmt.Errorf("%s; set --coord, and --token or DPT_TOKEN, to what the coordinator printed",
 			strings.Join(refusals, "; "))}
 	}
 	return nil, err

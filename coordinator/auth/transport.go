@@ -35,7 +35,7 @@ type Transport struct {
 	policy   Policy
 	required []Role
 
-	explain func(*RefusedError) // See Config.Explain.
+	explain func(*RefusedError) // See WithExplanation.
 
 	authority *Authority // If authority is not nil, servers accept workers that come to join.
 	pin       string     // If pin is set, clients trust only the CA with that pin.
@@ -49,6 +49,14 @@ func (c *Transport) ForPeer(role Role) *Transport {
 	scoped.peerRole = role
 	scoped.serverName = c.serverNames[role]
 	return &scoped
+}
+
+// WithExplanation returns a Transport whose gRPC clients let explain reword the rejections that they
+// report.
+func (c *Transport) WithExplanation(explain func(*RefusedError)) *Transport {
+	explained := *c
+	explained.explain = explain
+	return &explained
 }
 
 // RequireRole returns a Transport whose servers accept only clients with one of the given roles.
@@ -87,8 +95,6 @@ type Config struct {
 	ServerNames map[Role]string
 	// Policy grants roles to certificates that have none. The zero value selects DefaultPolicy.
 	Policy Policy
-	// Explain, if not nil, may reword the rejections that gRPC clients report.
-	Explain func(*RefusedError)
 	// NoReload keeps the first content of the files, which are otherwise reloaded when they change.
 	NoReload bool
 	// Logger receives certificate reloads and failed handshakes. If nil, nothing is logged.
@@ -107,7 +113,6 @@ func Open(cfg Config) (*Transport, error) {
 	}
 
 	c.source.frozen = cfg.NoReload
-	c.explain = cfg.Explain
 	c.serverNames = maps.Clone(cfg.ServerNames)
 	if cfg.Policy.Roleless != nil {
 		c.policy = cfg.Policy

@@ -63,6 +63,7 @@ type Config struct {
 	// Timeout limits one unary request to one replica. The default is 15 seconds.
 	Timeout time.Duration
 	// RetryTimeout is how long to retry while no leader is available. The default is 3 seconds.
+	// Credentials that every replica rejects are not retried.
 	RetryTimeout time.Duration
 	// Lookup resolves host names. If nil, the system resolver is used.
 	Lookup func(ctx context.Context, host string) ([]string, error)
@@ -185,8 +186,18 @@ func (c *Client) do(ctx context.Context, req request) error {
 	defer outage.End()
 	retries := c.cfg.RetryTimeout >= policy.InitialInterval
 
+	// One refusal is not final, because a local coordinator may have published its credentials just
+	// after the handshake began.
+	wasRefused := false
 	_, err := backoff.Retry(ctx, func() (struct{}, error) {
 		err := c.tryReplicas(ctx, req)
+		if retries && IsUnavailable(err) {
+			refusal := c.refusal()
+			if refusal != nil && wasRefused {
+				err = refusal
+			}
+			wasRefused = refusal != nil
+		}
 		if err != nil && (!IsUnavailable(err) || !retries || outage.Exceeded()) {
 			err = backoff.Permanent(err)
 		}
@@ -196,6 +207,27 @@ func (c *Client) do(ctx context.Context, req request) error {
 		return context.Cause(ctx)
 	}
 
+	return err
+}
+
+// refusal returns a permanent error if the latest handshake with every configured replica was
+// rejected. Waiting would not help, unless the cause is a clock.
+func (c *Client) refusal() (err error) {
+	recorded, ok := c.cfg.Credentials.(interface{ Refusal(addr string) error })
+	if !ok {
+		return nil
+	}
+
+	for _, addr := range c.cfg.Endpoints.Addrs() {
+		if !c.cfg.Endpoints.Configured(addr) {
+			continue
+		}
+		refused, ok := errors.AsType[*auth.RefusedError](recorded.Refusal(addr))
+		if !ok || refused.WrongClock() {
+			return nil
+		}
+		err = &Error{Addr: addr, Err: status.Error(codes.Unauthenticated, refused.Error())}
+	}
 	return err
 }
 
@@ -271,7 +303,7 @@ func (c *Client) followRedirects(ctx context.Context, first dial.Target, req req
 		return relayErr
 	}
 
-	return err // Followers do not relay this RPC.
+	return err // The follower cannot relay this RPC.
 }
 
 // send opens a connection along r and passes it to req.

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator"
+	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/coordtest"
 	"github.com/dptune/dpt/internal/net/dial"
@@ -43,11 +44,24 @@ func TestResolvesNames(t *testing.T) {
 	assert.ErrorContains(t, err, want, "unknown name")
 }
 
-// The client can reach only a follower, as with kubectl port-forward.
-func TestRelaysThroughFollower(t *testing.T) {
+// startPair starts two replicas, and returns the address of the follower. As with kubectl
+// port-forward, the address to which the follower redirects is unreachable.
+func startPair(t *testing.T, secret *auth.Secret) (follower string) {
 	const inside = "127.0.0.1:1" // This address refuses connections.
-	leader, _ := coordtest.Start(t, "a", false, func(c *coordinator.Config) { c.Replication.WorkerAddr = inside })
-	other, raft := coordtest.Start(t, "b", true, func(c *coordinator.Config) {
+	secure := func(c *coordinator.Config) {
+		var err error
+		c.Authority, err = secret.OpenAuthority(t.TempDir(), time.Now)
+		require.NoError(t, err)
+		transport, err := secret.Transport(nil)
+		require.NoError(t, err)
+		c.Credentials = transport.WithAuthority(c.Authority).ServerCredentials("workers")
+		c.Replication.Credentials = transport.CoordinatorCredentials()
+	}
+
+	leader, _ := coordtest.Start(t, "a", false, secure, func(c *coordinator.Config) {
+		c.Replication.WorkerAddr = inside
+	})
+	follower, raft := coordtest.Start(t, "b", true, secure, func(c *coordinator.Config) {
 		c.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
 			if addr == inside {
 				addr = leader
@@ -56,11 +70,40 @@ func TestRelaysThroughFollower(t *testing.T) {
 		}
 	})
 
-	c := newClient(t, Config{Addrs: []string{leader}, RetryTimeout: RetryForever})
+	admin := newClient(t, Config{Addrs: []string{leader}, Secret: secret, RetryTimeout: RetryForever})
 	add := &coordpb.AddReplica{Replica: &coordpb.Replica{Id: "b", Addr: raft}}
-	_, err := coordpb.NewReplicasClient(c).Add(t.Context(), add)
+	_, err := coordpb.NewReplicasClient(admin).Add(t.Context(), add)
 	require.NoError(t, err)
-	c = newClient(t, Config{Addrs: []string{other}, RetryTimeout: RetryForever})
+	return follower
+}
+
+func TestFollowerServesTokens(t *testing.T) {
+	secret, err := auth.NewSecret()
+	require.NoError(t, err)
+	follower := startPair(t, secret)
+	status := func(token auth.Token) error {
+		cfg := Config{Addrs: []string{follower}, Token: &token, RetryTimeout: RetryForever}
+		_, err := newClient(t, cfg).Status(t.Context())
+		return err
+	}
+
+	admin := newClient(t, Config{Addrs: []string{follower}, Secret: secret, RetryTimeout: RetryForever})
+	request := &coordpb.CreateToken{TtlSeconds: 3600, User: true}
+	created, err := coordpb.NewTokensClient(admin).Create(t.Context(), request)
+	require.NoError(t, err)
+	token, err := auth.ParseToken(created.Token)
+	require.NoError(t, err)
+
+	assert.NoError(t, status(token))
+	assert.ErrorContains(t, status(secret.NewToken()), "is incorrect or belongs to another run")
+}
+
+func TestRelaysThroughFollower(t *testing.T) {
+	secret, err := auth.NewSecret()
+	require.NoError(t, err)
+	follower := startPair(t, secret)
+
+	c := newClient(t, Config{Addrs: []string{follower}, Secret: secret, RetryTimeout: RetryForever})
 	status, err := c.Status(t.Context())
 	require.NoError(t, err, "status")
 	require.Equal(t, "a", status.Leader, "status")
@@ -69,10 +112,8 @@ func TestRelaysThroughFollower(t *testing.T) {
 	require.NoError(t, err, "watch")
 	assert.NotNil(t, watched.GetJob(), "watch")
 
-	// Membership changes are not relayed.
-	c.cfg.RetryTimeout = time.Nanosecond
-	_, err = coordpb.NewReplicasClient(c).Remove(t.Context(), &coordpb.RemoveReplica{Id: "b"})
-	assert.ErrorContains(t, err, inside, "remove")
+	_, err = coordpb.NewReplicasClient(c).Remove(t.Context(), &coordpb.RemoveReplica{Id: "c"})
+	assert.ErrorContains(t, err, `no replica is called "c"`, "remove")
 }
 
 func TestNewRejectsInvalidConfig(t *testing.T) {

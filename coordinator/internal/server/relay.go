@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
-	"strings"
+	"slices"
 	"sync"
 
 	"google.golang.org/grpc"
@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/emptypb"
 
+	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/internal/replica"
 )
@@ -134,11 +135,11 @@ func retryable(caller context.Context, err error) error {
 	return err
 }
 
-// relays reports whether a method may be relayed. Membership changes may not, because replicas lack
-// the admin role.
+// relays reports whether a method may be relayed. Join relays itself, and the others are those of
+// workers and replicas, which must reach the leader.
 func relays(method string) bool {
-	return strings.HasPrefix(method, "/"+coordpb.JobService_ServiceDesc.ServiceName+"/") ||
-		method == coordpb.Replicas_Members_FullMethodName
+	roles := requiredRoles[method]
+	return slices.Contains(roles, auth.User) || slices.Contains(roles, auth.Admin)
 }
 
 // connFor returns the connection to relay a call to, or nil to handle it locally.
@@ -161,7 +162,12 @@ func (l *leaderLink) relayUnary(
 	}
 
 	response := new(anyMessage)
-	return response, conn.Invoke(ctx, info.FullMethod, request, response)
+	err = conn.Invoke(ctx, info.FullMethod, request, response)
+	if status.Code(err) == codes.PermissionDenied {
+		// The client has the role, but this replica's certificate lacks it. The handler redirects.
+		return handle(ctx, request)
+	}
+	return response, err
 }
 
 func (l *leaderLink) relayStream(

@@ -2,6 +2,7 @@ package server
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/subtle"
 	"crypto/x509"
@@ -201,6 +202,9 @@ func (s *tokenServer) Join(ctx context.Context, m *coordpb.JoinRequest) (*coordp
 		if allowed := s.joins.Allow(p.Addr, ca.Now(), joinBurst, joinInterval); !allowed {
 			return nil, status.Error(codes.ResourceExhausted, "too many attempts to join from this address")
 		}
+		if coordpb.IsRelayed(ctx) && !s.srv.node.IsLeader() {
+			return s.joinAtFollower(ctx, m, ca)
+		}
 	}
 
 	ca, err := s.authority(ctx)
@@ -226,13 +230,39 @@ func (s *tokenServer) Join(ctx context.Context, m *coordpb.JoinRequest) (*coordp
 		return nil, status.Error(codes.PermissionDenied, err.Error())
 	}
 
+	return s.issue(ctx, id, m.Csr, ca)
+}
+
+// joinAtFollower serves a caller that cannot reach the leader. It accepts a token by its own log,
+// because only it sees the certificate with which the caller may renew an expired one. That is safe
+// even if it has missed a revocation, because every call checks the token again. Its log may also
+// lack a new token, so it leaves rejections to the leader.
+func (s *tokenServer) joinAtFollower(
+	ctx context.Context, m *coordpb.JoinRequest, ca *auth.Authority,
+) (*coordpb.JoinResponse, error) {
+	if id, err := s.verify(ctx, m, ca); err == nil {
+		return s.issue(ctx, id, m.Csr, ca)
+	}
+
+	leader, err := s.srv.link.get()
+	if err != nil || leader == nil {
+		return nil, cmp.Or(err, s.srv.redirect())
+	}
+	return coordpb.NewTokensClient(leader).Join(ctx, m)
+}
+
+// issue returns a certificate for a verified token.
+func (s *tokenServer) issue(
+	ctx context.Context, id string, csr []byte, ca *auth.Authority,
+) (res *coordpb.JoinResponse, err error) {
 	record, _ := s.srv.token(id)
-	res := new(coordpb.JoinResponse)
-	res.Certificate, res.Ca, err = ca.Issue(m.Csr, id, roleOf(record))
+	res = new(coordpb.JoinResponse)
+	res.Certificate, res.Ca, err = ca.Issue(csr, id, roleOf(record))
 	if err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
 
+	p, _ := peer.FromContext(ctx)
 	s.srv.logger.Info("certificate issued", "token", id, "remote", p.Addr.String())
 	return res, nil
 }
@@ -306,7 +336,7 @@ func (srv *Server) token(id string) (t fsm.Token, found bool) {
 
 func tokenError(id, problem string) error {
 	return fmt.Errorf("join token %s %s; run dpt token create --coord ADDRESS on the coordinator's machine for a "+
-		"new one", id, problem)
+		"new one, and pass that as --token or DPT_TOKEN", id, problem)
 }
 
 func formatUnix(seconds int64) string { return time.Unix(seconds, 0).UTC().Format(time.RFC3339) }

@@ -106,6 +106,30 @@ func TestAnotherUserIsRefused(t *testing.T) {
 	assert.Contains(t, errs.String(), "belongs to another user")
 }
 
+// These commands wait out an outage without limit, so each would hang if it retried.
+func TestWrongCredentialsFailAtOnce(t *testing.T) {
+	c := startCoordinator(t, t.TempDir())
+	token := strings.TrimSpace(regexp.MustCompile(`dpt1\S+`).FindString(c.run("token create")))
+	require.NotEmpty(t, token)
+	becomeAnotherUser(t)
+
+	secret := filepath.Join(t.TempDir(), "secret")
+	require.NoError(t, os.WriteFile(secret, []byte(clusterSecret), 0o600))
+	fields := strings.Split(token, ".") // The third field is the token's secret.
+	fields[2] = fields[2][1:] + fields[2][:1]
+
+	for credentials, want := range map[string]string{
+		"":                                      "set DPT_SECRET",
+		" --insecure":                           "replace --insecure with --token",
+		" --secret-file " + secret:              "set DPT_SECRET or --secret-file to its secret",
+		" --token " + strings.Join(fields, "."): "--token or DPT_TOKEN",
+	} {
+		for _, command := range []string{"fetch --out " + t.TempDir(), "wait", "status --watch"} {
+			assert.Contains(t, c.run(command+credentials), want, command)
+		}
+	}
+}
+
 func TestClientsNeverDowngrade(t *testing.T) {
 	c := startCoordinator(t, t.TempDir(), "--insecure")
 	assert.Contains(t, c.run("status --insecure"), "Status")

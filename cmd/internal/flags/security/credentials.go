@@ -2,6 +2,7 @@ package security
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -111,6 +112,35 @@ func (c Credentials) CheckListen(cmd *cli.Command, flag, addr string) error {
 
 // Open returns the transport. In the mode [Token], that comes from [auth.Join] instead.
 func (c Credentials) Open(logger *slog.Logger) (*auth.Transport, error) {
+	secure, err := c.open(logger)
+	if err != nil {
+		return nil, err
+	}
+	return secure.WithExplanation(c.explainRefusal), nil
+}
+
+// explainRefusal names the flag or the variable that corrects a rejected handshake.
+func (c Credentials) explainRefusal(r *auth.RefusedError) {
+	_, plaintext := errors.AsType[tls.RecordHeaderError](r)
+	switch {
+	case r.WrongClock():
+	case plaintext:
+		r.Remedy = "check the port, or pass --insecure if the coordinator was started with it"
+	case c.mode == Insecure:
+		r.Remedy = "replace --insecure with --token, DPT_SECRET or the --tls flags"
+	case c.mode == Published && auth.IsUnknownCA(r):
+		r.Reason = "belongs to another user or machine"
+		r.Remedy = "pass --token with the token that it printed or one from dpt token create, " +
+			"or set DPT_SECRET if it has a secret"
+	case c.mode == Secret && auth.IsUnknownCA(r):
+		r.Reason = "has another secret, or none"
+		r.Remedy = "set DPT_SECRET or --secret-file to its secret, or use --token instead"
+	case c.mode == Certificate && r.Remedy == "":
+		r.Remedy = "check --tls-cert, --tls-key and --tls-ca"
+	}
+}
+
+func (c Credentials) open(logger *slog.Logger) (*auth.Transport, error) {
 	switch {
 	case c.mode == Insecure || c.mode == Loopback:
 		return auth.Plain(logger), nil
@@ -136,9 +166,6 @@ func (c Credentials) openFiles(logger *slog.Logger) (*auth.Transport, error) {
 	if c.mode != Certificate { // The user need not know of this certificate.
 		cfg.Logger = cli.WarningsOnly(logger)
 		cfg.NoReload = true
-	}
-	if c.mode == Published {
-		cfg.Explain = explainRefusal
 	}
 
 	secure, err := auth.Open(cfg)

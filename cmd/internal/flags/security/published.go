@@ -2,9 +2,7 @@ package security
 
 import (
 	"context"
-	"crypto/tls"
 	"encoding/json"
-	"errors"
 	"net"
 	"os"
 	"path/filepath"
@@ -126,17 +124,6 @@ func (p published) appliesTo(addr string) bool {
 		known = append(known, lookup(name)...)
 	}
 	return slices.ContainsFunc(ips, func(ip string) bool { return slices.Contains(known, ip) })
-}
-
-// explainRefusal rewords the rejection of credentials that the user did not choose.
-func explainRefusal(r *auth.RefusedError) {
-	if auth.IsUnknownCA(r) {
-		r.Reason = "belongs to another user or machine"
-		r.Remedy = "pass --token with the token that it printed, or one from dpt token create"
-	}
-	if _, plaintext := errors.AsType[tls.RecordHeaderError](r); plaintext {
-		r.Remedy = "check the port, or pass --insecure if the coordinator was started with it"
-	}
 }
 
 // Republished returns the credentials of a coordinator at addrs that has started on this machine

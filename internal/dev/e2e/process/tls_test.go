@@ -56,7 +56,7 @@ func TestTLS(t *testing.T) {
 		says string
 	}{
 		"foreign":     {theirs, "has an untrusted certificate"},
-		"without TLS": {[]string{"--insecure"}, "requires TLS; configure a certificate, key and CA"},
+		"without TLS": {[]string{"--insecure"}, "requires TLS; replace --insecure with --token"},
 	} {
 		w := start(t, "dpt-worker", append(refused.args, "--coord", addr, "--quiet")...)
 		w.mustEnd(4)
