@@ -163,16 +163,7 @@ func (p *process) stay(ctx context.Context, serving *task, outcome error) error 
 func endsProcess(err error) bool { return err != nil && !errors.Is(err, replica.ErrDeposed) }
 
 // noReplicaWaits reports whether this replica can exit without stranding another one.
-func (p *process) noReplicaWaits() bool {
-	if p.node.Alone() {
-		return true
-	}
-	if !p.node.IsLeader() {
-		return false
-	}
-	others, err := p.server.UnfinishedReplicas()
-	return err == nil && len(others) == 0
-}
+func (p *process) noReplicaWaits() bool { return p.node.Alone() || !p.server.AwaitsReplicas() }
 
 // reportFinished tells the leader that this replica has written its outputs, and reports success.
 func (p *process) reportFinished(ctx context.Context) bool {

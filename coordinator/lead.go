@@ -128,6 +128,9 @@ func (p *process) runTerm(ctx context.Context) error {
 	cfg := p.cfg
 	node := p.node
 	if s := node.Status(); s.Generation > 0 && !s.Over && !node.Alone() {
+		if node.FollowsLostLeader() {
+			cfg.Logger.Warn("the leader was lost; this replica takes over", "step", s.Step)
+		}
 		p.status.AddEvent(&coordpb.ClusterEvent{
 			Kind: "elected", Host: node.ID(), Step: int64(s.Step), Generation: uint64(s.Generation),
 		})

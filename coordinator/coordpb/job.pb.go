@@ -1034,8 +1034,9 @@ type Cluster struct {
 	Waiting    string                 `protobuf:"bytes,5,opt,name=waiting,proto3" json:"waiting,omitempty"`        // What the job is waiting for, if anything.
 	// Set while an evaluation is in progress.
 	Evaluation    *EvaluationProgress `protobuf:"bytes,6,opt,name=evaluation,proto3" json:"evaluation,omitempty"`
-	Fit           *FitProgress        `protobuf:"bytes,9,opt,name=fit,proto3" json:"fit,omitempty"`                // Set while the head is being fitted.
-	Bottleneck    string              `protobuf:"bytes,10,opt,name=bottleneck,proto3" json:"bottleneck,omitempty"` // How the time of recent steps divides, and what limits it.
+	Fit           *FitProgress        `protobuf:"bytes,9,opt,name=fit,proto3" json:"fit,omitempty"`                                        // Set while the head is being fitted.
+	Bottleneck    string              `protobuf:"bytes,10,opt,name=bottleneck,proto3" json:"bottleneck,omitempty"`                         // How the time of recent steps divides, and what limits it.
+	LostReplicas  []string            `protobuf:"bytes,11,rep,name=lost_replicas,json=lostReplicas,proto3" json:"lost_replicas,omitempty"` // The IDs of the replicas that have stopped responding.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1124,6 +1125,13 @@ func (x *Cluster) GetBottleneck() string {
 		return x.Bottleneck
 	}
 	return ""
+}
+
+func (x *Cluster) GetLostReplicas() []string {
+	if x != nil {
+		return x.LostReplicas
+	}
+	return nil
 }
 
 type FitProgress struct {
@@ -1584,7 +1592,7 @@ const file_job_proto_rawDesc = "" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x16\n" +
 	"\x06offset\x18\x03 \x01(\x03R\x06offset\"\x1f\n" +
 	"\tFileChunk\x12\x12\n" +
-	"\x04data\x18\x01 \x01(\fR\x04data\"\xb4\x02\n" +
+	"\x04data\x18\x01 \x01(\fR\x04data\"\xd9\x02\n" +
 	"\aCluster\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -1600,7 +1608,8 @@ const file_job_proto_rawDesc = "" +
 	"\n" +
 	"bottleneck\x18\n" +
 	" \x01(\tR\n" +
-	"bottleneck\"W\n" +
+	"bottleneck\x12#\n" +
+	"\rlost_replicas\x18\v \x03(\tR\flostReplicas\"W\n" +
 	"\vFitProgress\x12\x18\n" +
 	"\aencoded\x18\x01 \x01(\x03R\aencoded\x12\x1a\n" +
 	"\bexamples\x18\x02 \x01(\x03R\bexamples\x12\x12\n" +

@@ -35,7 +35,7 @@ const (
 // JobService is served by the leader, and by every replica once the job has ended. Otherwise a
 // follower returns UNAVAILABLE with a Redirect in the status details.
 type JobServiceClient interface {
-	// Status returns the job with its evaluations, and the leader's view of the workers.
+	// Status returns the job with its evaluations, and the leader's view of the workers and the other replicas.
 	Status(ctx context.Context, in *GetStatus, opts ...grpc.CallOption) (*JobStatus, error)
 	// Watch streams the job's progress. The first update has a downsampled step history and all
 	// evaluations; later updates are incremental. The stream ends with OK once the job has ended and
@@ -145,7 +145,7 @@ type JobService_ReadFileClient = grpc.ServerStreamingClient[FileChunk]
 // JobService is served by the leader, and by every replica once the job has ended. Otherwise a
 // follower returns UNAVAILABLE with a Redirect in the status details.
 type JobServiceServer interface {
-	// Status returns the job with its evaluations, and the leader's view of the workers.
+	// Status returns the job with its evaluations, and the leader's view of the workers and the other replicas.
 	Status(context.Context, *GetStatus) (*JobStatus, error)
 	// Watch streams the job's progress. The first update has a downsampled step history and all
 	// evaluations; later updates are incremental. The stream ends with OK once the job has ended and

@@ -32,6 +32,7 @@ var sentences = map[string]string{
 	"evaluating":        "Evaluating step {step}: {examples} of {of} examples.",
 	"job stopped early": "Stopped early at step {step} of {of}. The best was step {best}.",
 	"worker left":       "Worker {worker} left: {reason}.",
+	"training resumed":  "Training has resumed after step {after_step}.",
 	"replica returned":  "Replica {id} is back after {after}.",
 
 	// A worker runs.

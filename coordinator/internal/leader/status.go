@@ -48,6 +48,13 @@ func (l *Leader) publishStatus(now time.Time) {
 		Waiting:  l.waitReason(),
 	}
 
+	members, _ := l.node.Membership().Members() // It fails only when raft has stopped.
+	for _, m := range members {
+		if m.IsLost() {
+			cluster.LostReplicas = append(cluster.LostReplicas, m.ID)
+		}
+	}
+
 	var computed []*coordpb.JobStep
 	if g := l.run.gen; g != nil {
 		computed = slices.Clip(g.computed)

@@ -100,7 +100,7 @@ func (jr *jobRun) checkStragglers(now time.Time) {
 		jr.logger.Warn("straggler suspended", "worker", s.worker.ID, "host", s.worker.Host, "reason", s.reason)
 		jr.emit("suspended", s.worker, s.reason.Error())
 	}
-	jr.endGeneration(aborted, fmt.Errorf("%s is late: %w", late[0].worker, late[0].reason))
+	jr.endGeneration(aborted, memberLost{fmt.Errorf("%s is late: %w", late[0].worker, late[0].reason)})
 }
 
 // straggler is an overdue rank.

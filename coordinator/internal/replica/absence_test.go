@@ -19,13 +19,12 @@ func TestAbsenceIsLoggedOnce(t *testing.T) {
 		return log.String()
 	}
 
-	assert.Empty(t, review(time.Hour), "a new leader has not heard from the replica yet")
+	assert.Empty(t, review(time.Second), "the replica may be restarting")
 	assert.Empty(t, review(0), "no loss was reported")
 
 	for range 2 {
-		assert.Empty(t, review(time.Second))
-		assert.Regexp(t, "WARN.*replica lost.* id=b", review(time.Second))
-		assert.Empty(t, review(time.Second))
+		assert.Regexp(t, "WARN.*replica lost.* id=b", review(absenceGrace))
+		assert.Empty(t, review(2*absenceGrace))
 		assert.Regexp(t, "replica returned.* id=b after=15s", review(0))
 		assert.Empty(t, review(0))
 	}

@@ -60,6 +60,13 @@ func (n *Node) Leader() (id, workerAddr string) {
 	return string(lead), workerAddr
 }
 
+// FollowsLostLeader reports whether this replica, which has just been elected, had followed a leader
+// that fell silent. One that hands over is heard until then.
+func (n *Node) FollowsLostLeader() bool {
+	last := n.raft.LastContact()
+	return !last.IsZero() && time.Since(last) > 2*n.fresh
+}
+
 // Barrier waits until all entries committed by earlier leaders are applied. It returns ErrDeposed
 // on a follower.
 func (n *Node) Barrier() error {
@@ -73,6 +80,11 @@ func (n *Node) Barrier() error {
 		return ErrDeposed
 	} else if err != nil {
 		return fmt.Errorf("apply the raft log: %w", err)
+	}
+
+	if n.caughtUp.Load() < term {
+		now := time.Now()
+		n.ledSince.Store(&now)
 	}
 
 	// A call that began during the election may return after one from the new term. If it recorded its

@@ -28,11 +28,15 @@ type Member struct {
 	Addr string // Addr is the raft address.
 	// Voter is false for a learner, which replicates the log and is promoted once it has caught up.
 	Voter bool
-	// Silent is the time since the member last responded to the leader, or 0 if it is responsive.
+	// Silent is the time since the member last responded to the leader, or 0 if it is responsive. It is
+	// at most the age of the leader's term.
 	Silent time.Duration
 	// Lag is the number of entries by which the member trails the leader.
 	Lag uint64
 }
+
+// IsLost reports whether the member has been silent for longer than a restart takes.
+func (m Member) IsLost() bool { return m.Silent >= absenceGrace }
 
 // Membership lists and changes the replicas of a cluster. It is safe for concurrent use.
 type Membership struct{ node *Node }
@@ -93,6 +97,9 @@ func (ms *Membership) member(s raft.Server) Member {
 	}
 	if silent := time.Since(p.contact); silent > 4*ms.node.fresh {
 		m.Silent = silent
+		if since := ms.node.ledSince.Load(); since != nil {
+			m.Silent = min(silent, max(time.Since(*since), 1)) // A new leader has heard from no replica.
+		}
 	}
 
 	return m

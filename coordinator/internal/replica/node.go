@@ -24,9 +24,11 @@ type Node struct {
 	log        *checkedLog
 	logger     *slog.Logger
 	leadership <-chan bool
-	broken     <-chan error // broken receives the first error passed to fail.
-	fail       func(error)
-	caughtUp   atomic.Uint64 // caughtUp is the last term in which Barrier succeeded.
+	// ledSince is when this replica passed the first Barrier of its latest term as the leader, or nil.
+	ledSince atomic.Pointer[time.Time]
+	broken   <-chan error // broken receives the first error passed to fail.
+	fail     func(error)
+	caughtUp atomic.Uint64 // caughtUp is the last term in which Barrier succeeded.
 
 	ownsLog        bool   // ownsLog is set if the log is a file in the state directory.
 	stopCompaction func() // stopCompaction ends compactWhenDue and waits for it. It is idempotent.

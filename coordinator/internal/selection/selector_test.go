@@ -231,6 +231,9 @@ func TestBottleneck(t *testing.T) {
 	} {
 		c := newCluster(2, machine{}, machine{})
 		c.start(test.members, steptime.Ring)
+		c.RecordStep(600, Timing{Step: 10 * time.Second})
+		assert.Empty(t, c.Bottleneck(), "the first step follows a recovery")
+
 		c.RecordStep(600, test.took)
 		assert.Regexp(t, test.want, c.Bottleneck())
 	}

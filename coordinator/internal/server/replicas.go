@@ -146,24 +146,21 @@ func (srv *Server) Finished(_ context.Context, m *coordpb.ReplicaFinished) (*coo
 	return &coordpb.ReplicaFinishedAck{}, nil
 }
 
-// UnfinishedReplicas returns the followers that have not yet written the job's outputs.
-func (srv *Server) UnfinishedReplicas() ([]string, error) {
+// AwaitsReplicas reports whether another replica may still need this one to finish the job. A lost
+// one is not awaited, because it may never return.
+func (srv *Server) AwaitsReplicas() bool {
 	members, err := srv.node.Membership().Members()
-	if err != nil {
-		return nil, err
-	}
-
 	srv.mu.Lock()
 	defer srv.mu.Unlock()
 
-	var list []string
-	for _, o := range members {
-		if o.ID != srv.node.ID() && !srv.finished[o.ID] {
-			list = append(list, o.ID)
-		}
+	// The followers that have finished exit, which can cost their leader its majority. It still knows
+	// who is missing, whereas a follower does not.
+	if err != nil || !srv.node.IsLeader() && len(srv.finished) == 0 {
+		return true
 	}
-
-	return list, nil
+	return slices.ContainsFunc(members, func(m replica.Member) bool {
+		return m.ID != srv.node.ID() && !srv.finished[m.ID] && !m.IsLost()
+	})
 }
 
 // ReportLoad implements coordpb.ReplicasServer.

@@ -26,6 +26,13 @@ func (w *world) inject(f Fault) {
 		}
 	}
 
+	if f.Host == Follower {
+		f.Host = "c1"
+		if w.leader == "c1" {
+			f.Host = "c2"
+		}
+	}
+
 	if f.Other == Leader {
 		f.Other = w.leader
 		if f.Other == "" {

@@ -124,8 +124,8 @@ const (
 	Join Kind = "join"
 )
 
-// Leader is a fault target that resolves to the current leader.
-const Leader = "leader"
+// Leader and Follower are fault targets that resolve to the current leader, and to another replica.
+const Leader, Follower = "leader", "follower"
 
 // Fault is one entry in the fault schedule.
 type Fault struct {

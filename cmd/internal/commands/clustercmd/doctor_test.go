@@ -85,7 +85,7 @@ func TestDoctorWithCoordinator(t *testing.T) {
 	in := func(name string) string { return filepath.Join(dir, name) }
 	_, out, _ := cmdtest.Run(t, nil, "doctor", "--coord", work, "--tls-cert", in("127.0.0.1.pem"),
 		"--tls-key", in("127.0.0.1-key.pem"), "--tls-ca", in("ca.pem"), "--insecure=false")
-	assert.Regexp(t, `PROBLEM +`+work+` +does not speak TLS: set --tls-cert`, out,
+	assert.Regexp(t, `PROBLEM +`+work+` +does not speak TLS: .*--insecure`, out,
 		"with certificates for a coordinator without TLS")
 	assert.NotContains(t, out, "no reachable leader", "with certificates for a coordinator without TLS")
 

@@ -31,6 +31,9 @@ func writeProgress(w io.Writer, j *coordpb.Job, s *rundir.Status) error {
 		row("Run", "%s", j.Name)
 	}
 	row("Status", "%s", j.Status)
+	if lost := jobview.LostReplicas(s.Cluster); lost != "" {
+		row("Warning", "%s", lost)
+	}
 	if j.Toy {
 		row("Note", "%s", jobview.ToyNote)
 	}

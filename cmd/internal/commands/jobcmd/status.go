@@ -229,7 +229,8 @@ type jobLine struct {
 	Bottleneck   string  `json:"bottleneck,omitempty"`
 	Stale        string  `json:"stale,omitempty"`
 	// Spares maps worker IDs to the reason why they are spares.
-	Spares map[string]string `json:"spares,omitempty"`
+	Spares       map[string]string `json:"spares,omitempty"`
+	LostReplicas []string          `json:"lost_replicas,omitempty"`
 }
 
 // writeJobLines prints some of the jobs in s as JSON.
@@ -264,6 +265,7 @@ func writeJobLines(w io.Writer, s *rundir.Status, jobs ...*coordpb.Job) error {
 			line.Waiting = s.Cluster.GetWaiting()
 			line.Bottleneck = s.Cluster.GetBottleneck()
 			line.Spares = sparesOf(s.Cluster)
+			line.LostReplicas = s.Cluster.GetLostReplicas()
 		}
 
 		for _, e := range j.Evaluations {

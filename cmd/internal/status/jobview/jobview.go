@@ -208,6 +208,19 @@ func Cluster(c *coordpb.Cluster) string {
 	return text
 }
 
+// LostReplicas warns of the replicas that have stopped responding, or returns "".
+func LostReplicas(c *coordpb.Cluster) string {
+	const reason = "because the job stops without a majority"
+	switch lost := c.GetLostReplicas(); len(lost) {
+	case 0:
+		return ""
+	case 1:
+		return fmt.Sprintf("replica %s is lost; restart or replace it, %s", lost[0], reason)
+	default:
+		return fmt.Sprintf("replicas %s are lost; restart or replace them, %s", strings.Join(lost, ", "), reason)
+	}
+}
+
 // Speed returns the speed of a job's last step, or the time since that step if the speed is stale.
 func Speed(j *coordpb.Job, last *coordpb.JobStep) string {
 	if j.GetSecondsSinceStep() > 0 {

@@ -121,6 +121,9 @@ func (v *view) interrupt(err error) {
 	}
 }
 
+// LostReplicas returns the warning about replicas that have stopped responding, or "".
+func (v *view) LostReplicas() string { return jobview.LostReplicas(v.Cluster) }
+
 // Over reports whether the job has ended, so that its coordinator may exit.
 func (v *view) Over() bool { return v.Job.HasEnded() }
 
