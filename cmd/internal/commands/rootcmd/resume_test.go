@@ -66,7 +66,7 @@ func TestResumeRunDirectory(t *testing.T) {
 
 func TestRunSurvivesARefusedExtension(t *testing.T) {
 	out := t.TempDir()
-	train := slices.Concat(strings.Fields("dpt train --steps 1 --prompt-layers all"), tinyJob(t))
+	train := slices.Concat([]string{"dpt", "train"}, tinyJob(t), strings.Fields("--steps 1 --prompt-layers all"))
 	first := t.TempDir()
 	mustFinish(t, train, []string{"--out", first})
 	initial := filepath.Join(first, "adapter.safetensors")

@@ -130,7 +130,7 @@ func TestFailures(t *testing.T) {
 func TestHelp(t *testing.T) {
 	overview := cmdtest.MustRun(t, nil, "--help-all")
 	for _, s := range New().Cobra().Commands() {
-		assert.Containsf(t, overview, s.Short, "dpt --help-all lacks %s", s.Name())
+		assert.Equalf(t, !s.Hidden, strings.Contains(overview, s.Short), "whether dpt --help-all lists %s", s.Name())
 
 		help := cmdtest.MustRun(t, nil, s.Name(), "--help")
 		again := cmdtest.MustRun(t, nil, "help", s.Name())
