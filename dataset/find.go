@@ -263,21 +263,6 @@ func (t Task) isArchive(e fs.DirEntry) bool {
 	return zipped && t.named(stem)
 }
 
-// MayHaveTrainingSplit is like [HasSplit] for the training split, but parses no file. If the task
-// is in a zip archive, it returns true.
-func MayHaveTrainingSplit(fsys fs.FS, task Task) (bool, error) {
-	dir, isArchive, err := locateTask(fsys, task)
-	if err == nil && !isArchive {
-		_, err = filesOf(fsys, dir, task, splitTrain)
-		err = splitError(task, splitTrain, err)
-	}
-
-	if errors.Is(err, fs.ErrNotExist) {
-		return false, nil
-	}
-	return err == nil, err
-}
-
 // named reports whether name is the task's name or title, ignoring case.
 func (t Task) named(name string) bool {
 	return strings.EqualFold(name, t.Title()) || strings.EqualFold(name, t.Name())

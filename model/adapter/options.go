@@ -68,12 +68,6 @@ func (o Options) NeedsHead() bool { return o.Method == MethodHead }
 // AllowsHead reports whether the method can be combined with a linear head.
 func (o Options) AllowsHead() bool { return !o.FineTunes() }
 
-// TransfersPrompt reports whether the method has a prompt that can start from a saved one.
-func (o Options) TransfersPrompt() bool {
-	m := o.promptMethod()
-	return m != nil && slices.Contains(m.Inits, prompt.InitFile)
-}
-
 // PerLayer reports whether attention sublayers have their own prompts.
 func (o Options) PerLayer() bool { return o.PromptLayers != "" && o.PromptLayers != LayersInput }
 

@@ -3,7 +3,6 @@ package sweep
 import (
 	"fmt"
 	"path/filepath"
-	"regexp"
 	"strconv"
 	"strings"
 )
@@ -25,8 +24,6 @@ func ParseShard(text string) (Shard, error) {
 	}
 	return Shard{}, fmt.Errorf("got shard %q, want I/N with I from 0 to N-1, such as 0/4", text)
 }
-
-var shardDirName = regexp.MustCompile(`^shard-[0-9]+-of-[0-9]+$`)
 
 // Dir returns the shard's directory within the sweep directory root.
 func (s Shard) Dir(root string) string {
