@@ -141,7 +141,7 @@ func (f *evalFlags) read(fsys fs.FS, task dataset.Task, split string) (*dataset.
 }
 
 var errCrossValidated = errors.New("the run has no validation split, because it was cross-validated and then " +
-	"fitted to all examples; dpt describe RUN shows those scores; pass --data FILE with others, and no --split")
+	"fitted to all examples; dpt status RUN shows those scores; pass --data FILE with others, and no --split")
 
 // crossValidated reports whether the validation split is requested of a run that has none.
 func (f *evalFlags) crossValidated() bool {
