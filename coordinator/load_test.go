@@ -1,14 +1,44 @@
 package coordinator
 
 import (
+	"context"
+	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
 
+	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/stage"
 )
+
+// A read from a hung mount cannot be interrupted, but the replica must still be able to exit.
+func TestBlockedLoadIsAbandoned(t *testing.T) {
+	for _, c := range []struct {
+		name        string
+		waitTimeout time.Duration
+		want        error
+	}{
+		{"stopped", 0, context.DeadlineExceeded},
+		{"hung", time.Minute, ErrLoadHung},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			unblocked := make(chan struct{})
+			defer close(unblocked)
+			resolve := func(context.Context, map[string]string) (job.Settings, error) {
+				<-unblocked
+				return job.Settings{}, errors.New("the read has failed")
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+			defer cancel()
+
+			p := &process{cfg: &Config{Resolve: resolve, WaitTimeout: c.waitTimeout}}
+			_, err := p.load(ctx, nil)
+			assert.ErrorIs(t, err, c.want, c.name)
+		})
+	}
+}
 
 func TestLoadWatchdog(t *testing.T) {
 	for _, c := range []struct {
