@@ -6,7 +6,7 @@ import (
 	"github.com/dptune/dpt/dataset/internal/rows"
 )
 
-// A task config may come from an untrusted adapter or job. These limits keep the cost of an input
+// A task config may come from an untrusted adapter. These limits keep the cost of an input
 // proportional to its size.
 const (
 	maxTasks        = 256

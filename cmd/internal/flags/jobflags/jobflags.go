@@ -106,7 +106,7 @@ func Bind(cmd *cli.Command) *Flags {
 }
 
 // notZero rejects a zero that a request would take for an omitted flag. Ranges are checked only by
-// job.Settings.Validate, which also covers the Go API and submitted jobs.
+// job.Settings.Validate, which also covers the Go API.
 func notZero[T int | float64](value T) error {
 	if value == 0 {
 		return errors.New("want a positive number")
