@@ -148,7 +148,9 @@ func (w *Watcher) Follow(ctx context.Context, jobs coordpb.JobServiceClient) {
 
 // CurrentState returns the job's first update, which holds its full state. It has no job before that
 // has started.
-func CurrentState(ctx context.Context, jobs coordpb.JobServiceClient, req *coordpb.WatchJob) (*coordpb.JobUpdate, error) {
+func CurrentState(
+	ctx context.Context, jobs coordpb.JobServiceClient, req *coordpb.WatchJob,
+) (*coordpb.JobUpdate, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	stream, err := jobs.Watch(ctx, req)

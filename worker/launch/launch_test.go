@@ -189,7 +189,9 @@ func TestRestartKeepsModelRevision(t *testing.T) {
 func TestTrainRefusesOtherClients(t *testing.T) {
 	testutil.Watchdog(t)
 	listener := testutil.Listen(t)
-	cfg := Config{Config: coordinator.Config{Settings: earlierSettings(), Stay: true, Listener: listener, Out: t.TempDir()}}
+	cfg := Config{Config: coordinator.Config{
+		Settings: earlierSettings(), Stay: true, Listener: listener, Out: t.TempDir(),
+	}}
 	var running sync.WaitGroup
 	running.Go(func() { _, _ = Run(t.Context(), cfg) })
 	t.Cleanup(running.Wait)

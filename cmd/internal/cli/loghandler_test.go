@@ -51,7 +51,8 @@ func TestLineHandler(t *testing.T) {
 	log.Debug("left out")
 	log.Info("text", "key", 1)
 	got := out.String()
-	assert.Truef(t, strings.HasSuffix(got, " Text (from coordinator, g.key 1)\n"), "with attributes and a group: %q", got)
+	assert.Truef(t, strings.HasSuffix(got, " Text (from coordinator, g.key 1)\n"),
+		"with attributes and a group: %q", got)
 
 	h.color = true
 	out.Reset()

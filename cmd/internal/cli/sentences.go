@@ -15,15 +15,17 @@ import (
 var sentences = map[string]string{
 	// A coordinator starts.
 	"listening for workers":                 "Listening for workers on {address}.",
-	"listening for replicas":                "Replica {replica} of {replicas} is listening for the others on {address}.",
 	"watch in a browser":                    "Dashboard: {address}",
 	"serving health, readiness and metrics": "Serving health checks and metrics at {address}.",
-	"this replica leads":                    "This replica is now the leader.",
 	"waiting for workers":                   "Waiting for workers: {ready} of {want} are ready.",
 	"worker joined":                         "Worker {worker} joined, with engine {engine}.",
 	"generation started":                    "Training on {workers:worker} from step {after_step}.",
 	"resuming job from its committed step":  "Resuming after step {step} of {of}.",
 	"downloading":                           "Downloading {file}: {done} of {total}.",
+
+	// A replica starts.
+	"listening for replicas": "Replica {replica} of {replicas} is listening for the others on {address}.",
+	"this replica leads":     "This replica is now the leader.",
 
 	// A job trains.
 	"job":               "Training {model} with {method}: {parameters:parameter}, {examples:example}, {steps:step}.",
@@ -35,14 +37,16 @@ var sentences = map[string]string{
 	"training resumed":  "Training has resumed after step {after_step}.",
 	"replica returned":  "Replica {id} is back after {after}.",
 
-	// A worker runs.
+	// A worker starts.
 	"joined the coordinator; waiting for its job to start": "Waiting for the job at {coordinator} to start.",
 	"downloading the model from the coordinator":           "Downloading the model from the coordinator into {into}.",
 	"downloading the model":                                "Downloading {file}: {downloaded} of {of}.",
 	"backbone loaded":                                      "Loaded {model} on engine {engine}.",
 	"joined the coordinator":                               "Joined the coordinator at {coordinator}.",
-	"training":                                             "Step {step} of {of}: {compute} to compute, {allreduce} to all-reduce.",
-	"generation ended because a worker left it":            "Another worker left. Training continues without it.",
+
+	// A worker trains.
+	"training": "Step {step} of {of}: {compute} to compute, {allreduce} to all-reduce.",
+	"generation ended because a worker left it": "Another worker left. Training continues without it.",
 
 	// Another line says the same, or only an operator needs the record.
 	"job length":                     "",

@@ -93,7 +93,8 @@ func TestDoctorWithCoordinator(t *testing.T) {
 	code, out, errs := cmdtest.Run(t, nil, "doctor", "--coord", work+",127.0.0.1:1")
 	for _, want := range []string{
 		"ok +this machine +dpt ", "ok +" + work + " +leads, without TLS", `PROBLEM +127\.0\.0\.1:1 .*refused`,
-		"leader a .*clock matches this machine's", "PROBLEM +the job +cannot train: waiting for 1 worker; start one with",
+		"leader a .*clock matches this machine's",
+		"PROBLEM +the job +cannot train: waiting for 1 worker; start one with",
 	} {
 		assert.Regexp(t, want, out)
 	}

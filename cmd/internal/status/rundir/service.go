@@ -88,7 +88,9 @@ func (f *fileService) find(ctx context.Context) (*coordpb.Job, error) {
 const defaultPoints = 1000
 
 // Steps implements coordpb.JobServiceClient.
-func (f *fileService) Steps(ctx context.Context, m *coordpb.ListSteps, _ ...grpc.CallOption) (*coordpb.StepList, error) {
+func (f *fileService) Steps(
+	ctx context.Context, m *coordpb.ListSteps, _ ...grpc.CallOption,
+) (*coordpb.StepList, error) {
 	j, err := f.find(ctx)
 	if err != nil {
 		return nil, err
