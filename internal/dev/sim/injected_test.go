@@ -22,17 +22,17 @@ func TestInjectedBugs(t *testing.T) {
 		{injected.SkipDigestComparison, 1},
 		{injected.AcceptStaleReport, 866},
 		{injected.AcceptReportOutOfOrder, 119},
-		{injected.ServeStaleRead, 78},
-		{injected.SkipFileComparison, 542},
+		{injected.ServeStaleRead, 72},
+		{injected.SkipFileComparison, 8},
 		{injected.TrustSingleFailure, 21},
 		{injected.SkipQuarantine, 123},
 		{injected.SkipLogChecksum, 187},
 		{injected.IgnoreLostDisk, 446},
-		{injected.SkipBootstrapRecovery, 683},
-		{injected.KeepStaleState, 12},
+		{injected.SkipBootstrapRecovery, 138},
+		{injected.KeepStaleState, 14},
 		{injected.ApplyStepTwice, 5},
 		{injected.DiscardFinish, 1000},
-		{injected.KeepEndedTerm, 70},
+		{injected.KeepEndedTerm, 130},
 	} {
 		bug := string(test.bug)
 		t.Run(bug, func(t *testing.T) {

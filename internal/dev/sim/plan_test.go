@@ -286,6 +286,7 @@ func faultPlan(seed uint64) Plan {
 	p.addHangs(seededRand(seed, "hangs"))
 	p.addSuspensions(seededRand(seed, "suspensions"))
 	p.addLateReport(seededRand(seed, "late report"))
+	p.addWatchedFailover(seededRand(seed, "watched failover"))
 	p.WrongData = p.Replicas > 1 && seededRand(seed, "wrong data").IntN(4) == 0
 	if !p.Stay {
 		p.WaitTimeout = 90 * time.Second
@@ -316,6 +317,25 @@ func (p *Plan) addLateReport(r *rand.Rand) {
 	p.Faults = append(p.Faults,
 		Fault{At: at, For: delay, Kind: OneWayPartition, Host: "w1", Other: "c1"},
 		Fault{At: at + delay/3, For: delay, Kind: Crash, Host: "w2"})
+}
+
+// afterReport is a crash point of a replica that has just reported a committed step.
+const afterReport = "simulation: after a step is reported"
+
+// addWatchedFailover kills the leader just after a commit, while a user reads the status. On slow
+// disks, its successor then lacks that step for a moment. Independent faults rarely coincide like this.
+func (p *Plan) addWatchedFailover(r *rand.Rand) {
+	if !p.Stay || p.Replicas == 1 || p.SlowSync == 0 {
+		return
+	}
+	p.Faults = append(p.Faults, Fault{
+		At:    between(r, 2*time.Second, 3*time.Second),
+		For:   time.Second,
+		Kind:  CrashAtPoint,
+		Host:  Leader,
+		Point: afterReport,
+		Count: 1,
+	})
 }
 
 // addSpares gives a third of the plans more workers than micro-batches, and a fault on one of them.

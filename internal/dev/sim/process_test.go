@@ -378,6 +378,7 @@ func (c *progressChecker) Start(spec job.Spec, step ids.Step) {
 
 func (c *progressChecker) Step(r coordinator.StepRecord) {
 	c.process.world.checkCommit(c.process, r)
+	c.process.mark(afterReport)
 }
 
 func (c *progressChecker) Generation(g ids.Generation, workers int, after ids.Step) {
