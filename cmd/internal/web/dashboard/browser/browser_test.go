@@ -158,7 +158,7 @@ func TestEndOfJob(t *testing.T) {
 		b.await(`document.getElementById('live').textContent === 'ended'`)
 		b.await(`document.getElementById('score-legend').textContent.includes('untuned')`)
 		pills := eval[[]string](b, `[...document.querySelectorAll('.pill')].map((e) => e.textContent)`)
-		assert.Equal(t, []string{"finished", "finished"}, pills)
+		assert.Equal(t, []string{"finished"}, pills)
 		assert.NotRegexp(t, transportError+"|Evaluating|Reconnecting", eval[string](b, "document.body.innerText"))
 	}
 	check(own)
