@@ -71,7 +71,13 @@ func (jr *jobRun) awaitsRepeat() bool {
 // limitClaim fails the job if no other worker arrives. Otherwise a job that has diverged would hold
 // its only machine forever.
 func (jr *jobRun) limitClaim() {
-	if c := jr.claim; c != nil && c.alone.Lasts(jr.awaitsRepeat(), claimTimeout) {
+	c := jr.claim
+	if c == nil || !c.alone.Lasts(jr.awaitsRepeat(), claimTimeout) {
+		return
+	}
+
+	// A worker that connected in time may finish loading the model, which can take minutes.
+	if !jr.workers.AnyJoining(c.alone.ExceededAt()) {
 		jr.failJob(c.step, c.failure)
 	}
 }

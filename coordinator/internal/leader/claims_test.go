@@ -154,6 +154,24 @@ func TestClaimStandsWithoutAnotherWorker(t *testing.T) {
 	}
 }
 
+// A job can start with its first worker, while the others download the model for minutes.
+func TestClaimWaitsForALoadingWorker(t *testing.T) {
+	for name, newFleet := range claimFleets {
+		t.Run(name, func(t *testing.T) {
+			f := newFleet(t, 1)
+			loading := f.greet(1)
+			f.claimFailure(f.sessions[0], f.leader.run.gen.number, f.step)
+			waitAfter(t, f.leader.run.limitClaim, claimTimeout)
+			f.leader.run.limitClaim()
+			require.False(t, f.leader.run.failing, "one worker has failed the job")
+
+			f.leader.react(Event{Worker: loading})
+			f.leader.run.limitClaim()
+			assert.Equal(t, "example 7: NaN", f.failure())
+		})
+	}
+}
+
 // newEvaluatingFleet returns a fleet whose members each hold two chunks of the first evaluation.
 func newEvaluatingFleet(t *testing.T, workers int) *fleet {
 	t.Helper()
