@@ -346,6 +346,25 @@ func TestPresetToken(t *testing.T) {
 	wantRejection(t, "a coordinator without the secret", err, "the token was not sent")
 }
 
+// In a sweep's later runs, the workers arrive with their certificates, so none presents the token.
+func TestPresetTokenCanBeRevokedBeforeAJoin(t *testing.T) {
+	secret, err := auth.ParseSecret("5c1f0e7ab94d2386f7a0c3e19b5d8842")
+	require.NoError(t, err)
+	token := secret.NewToken()
+
+	listed := startJoinableWith(t, secret.OpenAuthority, &token)
+	list, err := listed.admin.List(t.Context(), &coordpb.ListTokens{})
+	require.NoError(t, err)
+	require.Len(t, list.Tokens, 1)
+	assert.Equal(t, token.ID, list.Tokens[0].Id)
+
+	revoked := startJoinableWith(t, secret.OpenAuthority, &token)
+	_, err = revoked.admin.Revoke(t.Context(), &coordpb.RevokeToken{Id: token.ID})
+	require.NoError(t, err)
+	_, err = revoked.joinAt(revoked.addr, token.Reveal())
+	wantRejection(t, "after the revocation", err, "was revoked")
+}
+
 // A worker whose clock is wrong says so, and joins once the clock is corrected.
 func TestJoinWithWrongClock(t *testing.T) {
 	for _, offset := range []time.Duration{-100 * 24 * time.Hour, -time.Hour, 7 * time.Hour, 100 * 24 * time.Hour} {

@@ -42,7 +42,8 @@ type tokenServer struct {
 }
 
 // authority returns the CA if this replica has one and is the leader. It first revokes the tokens
-// of earlier CAs.
+// of earlier CAs, and stores the preset token. Workers that stay use that token without a call of Join,
+// and it could otherwise be neither listed nor revoked.
 func (s *tokenServer) authority(ctx context.Context) (*auth.Authority, error) {
 	if s.srv.opts.Authority == nil {
 		return nil, status.Error(codes.FailedPrecondition, "this coordinator has no CA for join tokens; start it "+
@@ -54,7 +55,13 @@ func (s *tokenServer) authority(ctx context.Context) (*auth.Authority, error) {
 
 	ca := s.srv.opts.Authority
 	ofOtherCA := func(t fsm.Token) bool { return t.Pin != "" && t.Pin != ca.Pin() }
-	return ca, s.revokeAll(ofOtherCA, "the secret or the CA was replaced")
+	if err := s.revokeAll(ofOtherCA, "the secret or the CA was replaced"); err != nil {
+		return nil, err
+	}
+	if preset := s.srv.opts.PresetToken; preset != nil {
+		return ca, s.storePreset(*preset, ca)
+	}
+	return ca, nil
 }
 
 // revokeAll revokes the tokens that match.
@@ -210,13 +217,6 @@ func (s *tokenServer) Join(ctx context.Context, m *coordpb.JoinRequest) (*coordp
 	ca, err := s.authority(ctx)
 	if err != nil {
 		return nil, err
-	}
-
-	// A worker may arrive before this replica has called Create.
-	if preset := s.srv.opts.PresetToken; preset != nil {
-		if err := s.storePreset(*preset, ca); err != nil {
-			return nil, err
-		}
 	}
 
 	id, err := s.verify(ctx, m, ca)
