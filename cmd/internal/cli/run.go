@@ -64,6 +64,12 @@ type FaultyError struct{ Err error }
 func (e *FaultyError) Error() string { return e.Err.Error() }
 func (e *FaultyError) Unwrap() error { return e.Err }
 
+// OutcomeError is a failure that preceded any signal, which therefore does not change its exit code.
+type OutcomeError struct{ Err error }
+
+func (e *OutcomeError) Error() string { return e.Err.Error() }
+func (e *OutcomeError) Unwrap() error { return e.Err }
+
 // Interrupted is the cause of a context that was canceled by a signal.
 type Interrupted struct{ Signal os.Signal }
 
@@ -170,7 +176,9 @@ func Run(ctx context.Context, root *Command, args []string, std IO) int {
 	}
 	message := name + ": " + oneLine(err.Error())
 
-	if _, interrupted := errors.AsType[*Interrupted](context.Cause(ctx)); interrupted {
+	_, interrupted := errors.AsType[*Interrupted](context.Cause(ctx))
+	_, precededSignal := errors.AsType[*OutcomeError](err)
+	if interrupted && !precededSignal {
 		fmt.Fprintln(std.Err, Fit(std.Err, message))
 		return ExitFailed // The interruption may have caused an error that looks permanent.
 	}

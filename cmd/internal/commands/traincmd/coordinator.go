@@ -91,6 +91,9 @@ func (o *options) run(
 
 	res, err := o.serve(ctx, cmd, cfg, secure, log, std)
 	stopMonitor()
+	if err != nil && stayed {
+		return &cli.OutcomeError{Err: o.explain(cmd, err)}
+	}
 	if err != nil || stayed {
 		return o.explain(cmd, err)
 	}

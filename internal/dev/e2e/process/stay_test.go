@@ -57,6 +57,17 @@ func TestCommandsReadACoordinatorThatStays(t *testing.T) {
 	coord.mustEnd(0)
 }
 
+// A scheduler would restart a coordinator that exits with 1, although its job cannot succeed.
+func TestStoppedCoordinatorExitsWithTheCodeOfItsJob(t *testing.T) {
+	t.Parallel()
+	data := filepath.Join(t.TempDir(), "missing")
+	coord := start(t, "dpt-coord", smallJob(t.TempDir(), "--data", data, "--stay", "--listen", "127.0.0.1:0")...)
+	require.True(t, coord.stderr.Await("the job has ended"), coord.stderr.String())
+
+	require.NoError(t, coord.Process.Signal(syscall.SIGTERM))
+	coord.mustEnd(3)
+}
+
 // A shell loop of coordinators with one token shares its workers. They must not serve a coordinator
 // with other credentials.
 func TestStayingWorkerFollowsItsToken(t *testing.T) {
