@@ -118,7 +118,9 @@ func TestGPUGuideToReCoRD(t *testing.T) {
 	job, err := outputs.ReadJobFile(filepath.Join(dir, "runs/record"))
 	require.NoError(t, err)
 	assert.Regexp(t, "^cuda/bf16/", job.Numerics)
-	for command, want := range map[string]string{showStatus: "Status +finished", predict: `^"(Bob|Rome)"`} {
+
+	const oneAnswer = `^".*"\n$` // The tiny model's weights are random, so its text is arbitrary.
+	for command, want := range map[string]string{showStatus: "Status +finished", predict: oneAnswer} {
 		p := run(dir, command)
 		p.mustEnd(0)
 		assert.Regexp(t, want, p.stdout.String())
