@@ -141,8 +141,14 @@ func TestRulesForMissingAndNoisyMeasurements(t *testing.T) {
 			c.setSpeed('b', 150*ms, 450*ms, 450*ms)
 			return c.described('c').MicroBatch
 		}, 150 * ms},
+		{"a review waits for a sample of each member's link", func() any {
+			c := newCluster(2, alike(3, machine{unmeasured: true})...)
+			c.connect("a", "c", 1, narrow)
+			c.start(2, steptime.Ring)
+			return c.stepsWith(regroups, times(10, ms)...)
+		}, noSteps},
 		{"a worker that is tried again is assumed to have recovered", func() any {
-			c := running(3, 2, machine{}, machine{}, machine{slowdown: 10})
+			c := running(3, 1, machine{}, machine{slowdown: 10}, machine{slowdown: 10})
 			c.worker('c').Retrying = true
 			return c.described('c').MicroBatch
 		}, 300 * ms},
@@ -324,6 +330,12 @@ func TestRulesForUnusedWorkers(t *testing.T) {
 			c.makeIdle('b')
 			return c.stepsWith(retries, times(40, ms)...)
 		}, []int{35}},
+		{"its backoff waits for the result", func() any {
+			c := running(2, 2, machine{}, machine{slowdown: 10})
+			c.makeIdle('b')
+			c.worker('b').Retrying = true
+			return c.stepsWith(retries, times(40, ms)...)
+		}, noSteps},
 		{"a slow spare then joins at once", func() any {
 			c := demoted(3, machine{slowdown: 10})
 			c.stepsWith(retries, times(35, ms)...)
