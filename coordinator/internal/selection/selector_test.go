@@ -217,6 +217,15 @@ func TestWhySpare(t *testing.T) {
 	}
 }
 
+// The commit window grows as steps get shorter, so a cached step would let workers run far ahead.
+func TestFirstStepOfALaterGroupIsNotTimed(t *testing.T) {
+	c := running(2, 2, machine{}, machine{})
+	c.step(ms)
+	c.start(2, steptime.Ring)
+	c.RecordStep(600, Timing{Step: ms})
+	assert.Equal(t, 301*ms, c.BusyTime())
+}
+
 func TestBottleneck(t *testing.T) {
 	for _, test := range []struct {
 		members int

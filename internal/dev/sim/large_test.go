@@ -23,10 +23,10 @@ func TestGroupOf64(t *testing.T) {
 	}
 
 	plan := Plan{Seed: 64, Replicas: 3, Workers: workers + 1, CommitEvery: 1, CommitWindow: 1, Faults: []Fault{
-		{At: 750 * ms, For: 300 * ms, Kind: Disconnect, Host: "w1", Other: "w10"},
-		{At: 1150 * ms, For: 400 * ms, Kind: Crash, Host: "w17"},
-		{At: 1500 * ms, For: 700 * ms, Kind: Crash, Host: Leader}, // It restarts before the job can end.
-		{At: 2850 * ms, For: 2000 * ms, Kind: Hang, Host: "w5"},
+		{At: 1250 * ms, For: 300 * ms, Kind: Disconnect, Host: "w1", Other: "w10"},
+		{At: 1650 * ms, For: 400 * ms, Kind: Crash, Host: "w17"},
+		{At: 2000 * ms, For: 700 * ms, Kind: Crash, Host: Leader}, // It restarts before the job can end.
+		{At: 3350 * ms, For: 2000 * ms, Kind: Hang, Host: "w5"},
 	}}
 	plan.AllReduce = "ring"
 

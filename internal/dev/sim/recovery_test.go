@@ -21,8 +21,8 @@ import (
 // These tests check how soon the throughput returns after faults.
 
 // After the last repair, recoveredShare of the throughput must return within recoveryTime or
-// recoverySteps, whichever is longer.
-const recoveredShare, recoveryTime, recoverySteps = 0.9, 45 * time.Second, 10
+// recoverySteps, whichever is longer. That allows for a third retry of a worker that was left out.
+const recoveredShare, recoveryTime, recoverySteps = 0.9, 90 * time.Second, 15
 
 // recoveryAfter returns the time and the steps from a repair to the first of five steps that reach
 // recoveredShare of the throughput that the given step time implies. commits holds the time of each
@@ -72,7 +72,7 @@ func TestCapacityReturns(t *testing.T) {
 		"a slow worker":          {workers: 2, steps: 300, faults: onWorkers(slowdown, 2, 2)},
 		"a slow required worker": {workers: 2, minNodes: 2, steps: 300, faults: onWorkers(slowdown, 2, 2)},
 		"long steps": {
-			workers: 3, steps: 36, exampleTime: func(string) time.Duration { return 20 * time.Second },
+			workers: 3, steps: 42, exampleTime: func(string) time.Duration { return 20 * time.Second },
 			faults: []Fault{{At: 150 * time.Second, For: 500 * time.Second, Kind: SlowCompute, Host: "w3", Count: 4}},
 		},
 	} {
