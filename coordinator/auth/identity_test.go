@@ -38,6 +38,21 @@ func (j *joinable) hello(conn *grpc.ClientConn) coordpb.Coordinator_SessionClien
 	return stream
 }
 
+// receive returns the next message of one kind, and fails if the session ends first. Others may
+// precede it, because the job may start at any moment.
+func receive[Body any](
+	t *testing.T, session coordpb.Coordinator_SessionClient, bodyOf func(*coordpb.CoordinatorMessage) *Body,
+) *Body {
+	t.Helper()
+	for {
+		message, err := session.Recv()
+		require.NoError(t, err)
+		if body := bodyOf(message); body != nil {
+			return body
+		}
+	}
+}
+
 // A second worker with the same ID, host and address joins at once, and the first keeps its
 // session.
 func TestClaimedIDEndsNoSession(t *testing.T) {
@@ -50,13 +65,9 @@ func TestClaimedIDEndsNoSession(t *testing.T) {
 	first := j.hello(firstConn)
 	second := j.hello(secondConn)
 
-	notice, err := second.Recv()
-	require.NoError(t, err)
-	assert.Contains(t, notice.GetNotice().GetText(), "knows this one as w~")
-
-	heartbeat, err := first.Recv()
-	require.NoError(t, err)
-	assert.NotNil(t, heartbeat.GetHeartbeat())
+	notice := receive(t, second, (*coordpb.CoordinatorMessage).GetNotice)
+	assert.Contains(t, notice.GetText(), "knows this one as w~")
+	receive(t, first, (*coordpb.CoordinatorMessage).GetHeartbeat)
 }
 
 // The server counts a key's sessions, including those that have not sent a hello.

@@ -112,7 +112,7 @@ func TestResume(t *testing.T) {
 	once.Attempts = 1
 	g := &flakySource{data: data, most: 60_000}
 	err := Fetch(t.Context(), path, fileOf(data), g.open, once)
-	require.ErrorContains(t, err, "connection reset (after 1 attempts, with 60000 bytes of 100000",
+	require.ErrorContains(t, err, "connection reset (after 1 attempts, with 60.0 KB of 100.0 KB",
 		"a stream that breaks off")
 	require.NoError(t, Fetch(t.Context(), path, fileOf(data), g.open, once))
 	require.Equal(t, int64(60_000), g.offset.Load())
