@@ -59,12 +59,12 @@ func serveOnce(t *testing.T, args []string, row string) string {
 
 // trainAndFollow trains, runs every suggested command, and checks that their results agree. It
 // returns the training log and the prediction for row.
-func trainAndFollow(t *testing.T, flags, row string, suggestions int) (log, prediction string) {
+func trainAndFollow(t *testing.T, flags, row string) (log, prediction string) {
 	t.Helper()
 	code, summary, log := cmdtest.RunExact(t, nil, testutil.Fields("train --out run "+flags+tinyJob)...)
 	_, next, _ := strings.Cut(summary, "Next:\n")
 	require.Zerof(t, code, "%s%s", log, summary)
-	require.Equalf(t, suggestions, strings.Count(next, "\n"), "%s%s", log, summary)
+	require.Equalf(t, 3, strings.Count(next, "\n"), "%s%s", log, summary)
 	assert.NotContains(t, log, "task="+dataset.Custom, "the log has a task name that the user did not choose")
 
 	for line := range strings.Lines(next) {
@@ -76,8 +76,6 @@ func trainAndFollow(t *testing.T, flags, row string, suggestions int) (log, pred
 			continue
 		case "predict":
 			args[2] = fillIn(t, args[2], row)
-		case "train":
-			args = append(args, strings.Fields("--eval-every -1"+tinyJob)...)
 		}
 
 		code, out, stderr := cmdtest.RunExact(t, nil, args...)
@@ -114,11 +112,11 @@ func fillIn(t *testing.T, placeholder, row string) string {
 	return path
 }
 
-func TestSuggestedTransfer(t *testing.T) {
+func TestSuggestedCommandsForSuperGLUE(t *testing.T) {
 	testutil.Extended(t)
 	t.Chdir(t.TempDir())
 	trainAndFollow(t, "--task cb --prompt-length 2 --eval-first=false --model "+cmdtest.ModelDir,
-		`{"premise":"a","hypothesis":"b"}`, 4)
+		`{"premise":"a","hypothesis":"b"}`)
 }
 
 func TestSuggestedEvalUsesHeldOutRows(t *testing.T) {
@@ -131,7 +129,7 @@ func TestSuggestedEvalUsesHeldOutRows(t *testing.T) {
 	cmdtest.WriteFile(t, ".", "reviews.csv", rows)
 	cmdtest.WriteFile(t, ".", "dev.txt", "unrelated")
 	trainAndFollow(t, `--data reviews.csv --delimiter \t --text-column text --label-column y --method head --model `+
-		cmdtest.ModelDir, `{"text":"a"}`, 3)
+		cmdtest.ModelDir, `{"text":"a"}`)
 }
 
 func TestOwnDataWorkflow(t *testing.T) {
@@ -144,7 +142,7 @@ func TestOwnDataWorkflow(t *testing.T) {
 				cmdtest.WriteFile(t, ".", name, "story,ask,y\n"+story+",who,bright\n"+story+",why,gloomy\n")
 			}
 			log, want := trainAndFollow(t, "--data train.csv --text-column story --text-column ask --label-column y "+
-				"--model "+cmdtest.ModelDir+" --method "+method, `{"story":"`+story+`","ask":"who"}`, 3)
+				"--model "+cmdtest.ModelDir+" --method "+method, `{"story":"`+story+`","ask":"who"}`)
 			assert.Contains(t, log, "examples are truncated", "got no truncation warning in")
 
 			_, other, _ := cmdtest.RunExact(t, nil, "predict", "run", "--story", story, "--ask", "why")
