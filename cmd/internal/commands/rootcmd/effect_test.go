@@ -229,6 +229,9 @@ func validValues(t *testing.T, s situation, name string, candidates []string) []
 var volatile = regexp.MustCompile(
 	`dpt1\.\S+|key=\w+|\b[0-9a-f]{6,}\b|(time|seconds)=\S+|:\d{5}\b|\d+(\.\d+)? ?[mµ]?s\b|\S+ \S+ of memory`)
 
+// sweepID matches the random ID in sweep.json.
+var sweepID = regexp.MustCompile(`"id": "\w+"`)
+
 // observe runs the command with more arguments in an empty directory, and describes what it does.
 func (s situation) observe(t *testing.T, more ...string) string {
 	dir := t.TempDir()
@@ -276,7 +279,7 @@ func describeFile(t *testing.T, name string, stopped bool) string {
 		require.NoError(t, err)
 		return name + string(settings)
 	case base == "sweep.json":
-		return name + string(testutil.ReadFile(t, name))
+		return name + sweepID.ReplaceAllString(string(testutil.ReadFile(t, name)), "")
 	case base == "format":
 		return name
 	case stopped:
