@@ -140,8 +140,10 @@ func TestEveryFlagHasAnEffect(t *testing.T) {
 	testutil.Extended(t)
 	t.Setenv("HF_HUB_OFFLINE", "1")
 	file := cmdtest.WriteFile(t, t.TempDir(), "empty", "")
+	// The other coordinator's job has ended, because dpt wait would otherwise never return.
+	other := startFinishedCoordinator(t, append(tinyJob(t), "--steps", "2", "--insecure")...)
 	candidates := []string{
-		"3", "2", "0.37", "7s", startCoordinator(t, t.TempDir(), "--insecure").addr, "127.0.0.1:1",
+		"3", "2", "0.37", "7s", other.addr, "127.0.0.1:1",
 		"a=127.0.0.1:1", "admin", "1/2", "rte", "pt", file, t.TempDir(),
 	}
 
