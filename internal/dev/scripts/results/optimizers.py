@@ -12,8 +12,8 @@ OPTIMIZERS = ["AdamW", "AdamW, clipped at 0.01", "Sketched Shampoo"]
 
 
 def runs_of(task, optimizer):
-    """Returns the runs of the comparison, one per seed."""
-    runs = read_lines(DIRECTORY / "runs.jsonl")
+    """Returns the runs of the comparison in the order of their seeds, which end their flags."""
+    runs = sorted(read_lines(DIRECTORY / "runs.jsonl"), key=lambda run: run["flags"])
     return [run for run in runs if (run["stage"], run["task"], run["optimizer"]) == ("comparison", task, optimizer)]
 
 
