@@ -48,16 +48,18 @@ func TestLargeStatesPreserveResult(t *testing.T) {
 	prompt, job := reference(t, s)
 	out := t.TempDir()
 	c := startCoordinatorWith(t, s, 2, out, "", statesAsBlobs)
-	stop, lost := c.startWorker("lost", nil)
-	c.startWorker("stays", nil)
+	hold := holdStep(job.Step)
+	stop, lost := c.startWorker("lost", hold.apply)
+	c.startWorker("stays", hold.apply)
 	c.awaitStep(3)
 	stop()
 	<-lost
 	c.awaitStep(6)
-	c.startWorker("late", nil)
+	c.startWorker("late", hold.apply)
 	c.awaitStep(8)
 	c.stop()
 	o := <-c.result
+	hold.release()
 	var stopped *coordinator.StoppedError
 	require.ErrorAs(t, o.err, &stopped)
 	require.GreaterOrEqual(t, stopped.Step, ids.Step(8), "want a StoppedError at step 8 or later")
@@ -79,7 +81,8 @@ func TestLargeStatesPreserveResult(t *testing.T) {
 	t.Run("a corrupt blob is named", func(t *testing.T) {
 		half := t.TempDir()
 		c := startCoordinatorWith(t, s, 1, half, "", statesAsBlobs)
-		c.startWorker("a", nil)
+		hold := holdStep(job.Step)
+		c.startWorker("a", hold.apply)
 		c.awaitStep(5)
 		c.stop()
 		<-c.result
@@ -101,7 +104,8 @@ func TestLargeStatesPreserveResult(t *testing.T) {
 		full := t.TempDir()
 		require.NoError(t, os.MkdirAll(filepath.Join(full, "state"), 0o755))
 		c := startCoordinatorWith(t, s, 1, full, "", statesAsBlobs)
-		c.startWorker("a", nil)
+		hold := holdStep(job.Step)
+		c.startWorker("a", hold.apply)
 		c.awaitStep(2)
 		c.stop()
 		<-c.result
@@ -122,7 +126,7 @@ func TestLargeStatesSurviveLeaders(t *testing.T) {
 	prompt, job := longReference(t)
 	c := newReplicaSet(t, s, "a", "b", "c")
 	c.change = statesAsBlobs
-	c.startWorkers(3, nil)
+	c.startHeldWorkers(3, job.Step)
 	c.start("a", "b", "c")
 
 	rng := rand.New(rand.NewPCG(3, 4))

@@ -403,14 +403,16 @@ func TestWorkerLossPreservesResult(t *testing.T) {
 	s.Epochs = 4
 	prompt, job := reference(t, s)
 	c := startCoordinator(t, s, 2, t.TempDir(), "")
-	stop, lost := c.startWorker("lost", nil)
-	c.startWorker("stays", nil)
+	hold := holdStep(job.Step)
+	stop, lost := c.startWorker("lost", hold.apply)
+	c.startWorker("stays", hold.apply)
 	c.awaitStep(3)
 	stop()
 	assert.ErrorIs(t, <-lost, context.Canceled, "stopped worker ended")
 
 	c.awaitStep(6)
-	c.startWorker("late", nil) // joins while the job runs
+	c.startWorker("late", nil) // It joins while the job runs.
+	hold.release()
 	c.finish()
 	c.mustEqual(prompt, job)
 }
@@ -422,11 +424,13 @@ func TestCoordinatorRestartResumes(t *testing.T) {
 	prompt, job := reference(t, s)
 	out := t.TempDir()
 	c := startCoordinator(t, s, 2, out, "")
-	c.startWorker("a", nil)
-	c.startWorker("b", nil)
+	hold := holdStep(job.Step)
+	c.startWorker("a", hold.apply)
+	c.startWorker("b", hold.apply)
 	c.awaitStep(4)
 	c.stop()
 	o := <-c.result
+	hold.release()
 	var stopped *coordinator.StoppedError
 	require.ErrorAs(t, o.err, &stopped)
 	require.GreaterOrEqual(t, stopped.Step, ids.Step(4), "want a StoppedError at step 4 or later")

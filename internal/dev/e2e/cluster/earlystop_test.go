@@ -71,12 +71,13 @@ func TestEarlyStop(t *testing.T) {
 	t.Run("restart", func(t *testing.T) {
 		out := t.TempDir()
 		c := startCoordinator(t, s, 2, out, "")
-		c.startWorker("a", nil)
-		c.startWorker("b", nil)
+		hold := holdStep(job.Step)
+		c.startWorkers(2, hold.apply)
 		c.awaitStep(ids.Step(job.AdapterStep + 3)) // Some evaluations have already failed to improve.
 		c.stop()
 		var stopped *coordinator.StoppedError
 		o := <-c.result
+		hold.release()
 		require.ErrorAs(t, o.err, &stopped, "stopped coordinator")
 
 		next := startCoordinator(t, s, 2, out, c.addr)
@@ -98,7 +99,7 @@ func TestEarlyStop(t *testing.T) {
 
 	t.Run("another leader", func(t *testing.T) {
 		c := newReplicaSet(t, s, "a", "b", "c")
-		c.startWorkers(2, nil)
+		c.startHeldWorkers(2, job.Step)
 		c.start("a", "b", "c")
 		id := c.leads("")
 		c.awaitStep(id, ids.Step(job.AdapterStep+3))

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"fmt"
 	"path/filepath"
@@ -12,7 +13,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator"
-	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/internal/testutil"
@@ -226,13 +226,16 @@ func TestRoundedGradientsOnSixteenWorkers(t *testing.T) {
 }
 
 // digestAfterKill returns the final state digest of a job that loses a worker after the given step.
-func digestAfterKill(t *testing.T, s job.Settings, workers int, algorithm string, step ids.Step) string {
+func digestAfterKill(t *testing.T, s job.Settings, workers int, algorithm string, step int64) string {
 	t.Helper()
 	c := startCoordinatorWith(t, s, workers, t.TempDir(), "", func(c *coordinator.Config) { c.AllReduce = algorithm })
-	kill, _ := c.startWorker("lost", nil)
-	c.startWorkers(workers-1, nil)
-	c.awaitStep(step)
+	hold := holdStep(step + 1)
+	kill, lost := c.startWorker("lost", hold.apply)
+	c.startWorkers(workers-1, hold.apply)
+	testutil.Eventually(t, "the workers to reach the held step", hold.reached.Load)
 	kill()
+	require.ErrorIs(t, <-lost, context.Canceled)
+	hold.release()
 	return readJob(t, c.finish().Out).StateDigest
 }
 

@@ -58,7 +58,7 @@ func TestFailoverPreservesResult(t *testing.T) {
 	s := longJob()
 	prompt, job := longReference(t)
 	c := newReplicaSet(t, s, "a", "b", "c")
-	c.startWorkers(4, nil)
+	c.startHeldWorkers(4, job.Step)
 	c.start("a", "b", "c")
 
 	rng := rand.New(rand.NewPCG(1, 2))
@@ -106,11 +106,18 @@ func TestDecoderSurvivesTheLossOfAWorkerAndTheLeader(t *testing.T) {
 			prompt, job := reference(t, s)
 			c := newReplicaSet(t, s, "a", "b", "c")
 			c.change = func(cfg *coordinator.Config) { cfg.Nodes = 3 }
+			hold := holdStep(job.Step)
 			var addrs []string
-			c.startWorkers(2, func(w *worker.Config) { addrs = w.Coordinators })
+			c.startWorkers(2, func(w *worker.Config) {
+				hold.apply(w)
+				addrs = w.Coordinators
+			})
 			third := &cluster{t: t}
 			t.Cleanup(third.wg.Wait)
-			stop, _ := third.startWorker("lost", func(w *worker.Config) { w.Coordinators = addrs })
+			stop, _ := third.startWorker("lost", func(w *worker.Config) {
+				hold.apply(w)
+				w.Coordinators = addrs
+			})
 			c.start("a", "b", "c")
 			leader := c.leads("")
 			c.awaitStep(leader, 3)
@@ -119,6 +126,7 @@ func TestDecoderSurvivesTheLossOfAWorkerAndTheLeader(t *testing.T) {
 			c.kill(leader)
 			c.awaitStep(c.leads(leader), 7)
 			c.start(leader)
+			hold.release()
 			c.finish(prompt, job, "a", "b", "c")
 		})
 	}
@@ -128,7 +136,7 @@ func TestCleanStopHandsOver(t *testing.T) {
 	s := longJob()
 	prompt, job := longReference(t)
 	c := newReplicaSet(t, s, "a", "b", "c")
-	c.startWorkers(2, nil)
+	c.startHeldWorkers(2, job.Step)
 	c.start("a", "b", "c")
 	id := c.leads("")
 	c.awaitStep(id, 5)
@@ -149,17 +157,16 @@ func TestMinorityMakesNoProgress(t *testing.T) {
 	s := longJob()
 	prompt, job := longReference(t)
 	c := newReplicaSet(t, s, "a", "b", "c")
-	c.startWorkers(2, nil)
+	c.startHeldWorkers(2, job.Step)
 	c.start("a", "b", "c")
 	old := c.leads("")
 	c.awaitStep(old, 5)
 
 	c.raftNetwork.setCut(old, true) // partition the leader, which its workers still reach
-	drain(c.members[old].steps)
+	cutAt := c.step(old)
 	next := c.leads(old)
 	c.awaitStep(next, 20) // The majority continues.
-	steps := drain(c.members[old].steps)
-	assert.LessOrEqualf(t, len(steps), 3, "the partitioned leader committed steps %v", steps)
+	assert.LessOrEqual(t, c.step(old), cutAt+3, "the partitioned leader committed steps")
 	c.raftNetwork.setCut(old, false)
 	c.awaitStep(old, 25) // It catches up with the other replicas.
 
@@ -196,7 +203,7 @@ func TestAllReplicasRestart(t *testing.T) {
 	s := longJob()
 	prompt, job := longReference(t)
 	c := newReplicaSet(t, s, "a", "b", "c")
-	c.startWorkers(2, nil)
+	c.startHeldWorkers(2, job.Step)
 	c.start("a", "b", "c")
 	c.awaitStep(c.leads(""), 12)
 
@@ -224,7 +231,7 @@ func TestCommitEveryFewSteps(t *testing.T) {
 	prompt, job := longReference(t)
 	c := newReplicaSet(t, s, "a", "b", "c")
 	c.change = func(cfg *coordinator.Config) { cfg.CommitEvery = 7 }
-	c.startWorkers(3, nil)
+	c.startHeldWorkers(3, job.Step)
 	c.start("a", "b", "c")
 	id := c.leads("")
 	c.awaitStep(id, 20)
@@ -241,7 +248,7 @@ func TestMembershipChanges(t *testing.T) {
 	c := newReplicaSet(t, s, "a", "b", "c")
 	d := c.reserve("d")
 	d.join = true
-	c.startWorkers(2, nil)
+	c.startHeldWorkers(2, job.Step)
 	c.start("a", "b", "c")
 	c.awaitStep(c.leads(""), 5)
 	c.start("d")
@@ -284,7 +291,7 @@ func TestReplicaWithOtherSettingsIsRefused(t *testing.T) {
 	s := longJob()
 	prompt, job := longReference(t)
 	c := newReplicaSet(t, s, "a", "b", "c")
-	c.startWorkers(2, nil)
+	c.startHeldWorkers(2, job.Step)
 	c.start("a", "b", "c")
 	c.awaitStep(c.leads(""), 3)
 	c.kill("c")
@@ -394,7 +401,6 @@ func TestLoadingReplicaIsNotReadyAndHandsOver(t *testing.T) {
 	// Only c loads the job after the restart, and it starts once another replica leads.
 	for id := range c.members {
 		c.kill(id)
-		c.members[id].state.Store(nil)
 	}
 	hold, release := holdLoading()
 	c.change = hold

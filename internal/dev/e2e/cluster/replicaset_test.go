@@ -45,6 +45,7 @@ type replicaSet struct {
 	peers         []coordinator.Peer
 	members       map[string]*member
 	wg            sync.WaitGroup // counts the running replicas
+	release       func()         // It releases the last step of startHeldWorkers.
 
 	mu     sync.Mutex
 	leader string // the id of the last replica that began to lead; guarded by mu
@@ -58,7 +59,6 @@ type member struct {
 	join       bool               // it joins a coordinator that runs already
 	stop       context.CancelFunc // stops the process
 	result     chan outcome
-	steps      chan ids.Step // committed steps as the process learns of them
 	state      atomic.Pointer[func() coordinator.ReplicaState]
 }
 
@@ -74,6 +74,7 @@ func newReplicaSet(t *testing.T, s job.Settings, ids ...string) *replicaSet {
 		workerNetwork: newFaultyNetwork(),
 		dir:           t.TempDir(),
 		members:       map[string]*member{},
+		release:       func() {},
 	}
 
 	for _, id := range ids {
@@ -161,7 +162,7 @@ func (c *replicaSet) start(replicas ...string) {
 		ctx, stop := context.WithCancel(context.Background())
 		s.stop = stop
 		s.result = make(chan outcome, 1)
-		s.steps = make(chan ids.Step, 1<<16)
+		s.state.Store(nil)
 
 		peers := c.peers
 		if s.join {
@@ -181,7 +182,6 @@ func (c *replicaSet) start(replicas ...string) {
 			Version:          "test",
 			Logger:           slog.New(&leaderWatcher{testLogger(c.t, id, nil).Handler(), c, id}),
 			Observer: coordinator.Observer{
-				Step:   stepWatcher{steps: s.steps}.Step,
 				Opened: func(state func() coordinator.ReplicaState) { s.state.Store(&state) },
 			},
 			Replication: &coordinator.Replication{
@@ -227,20 +227,20 @@ func (c *replicaSet) ended(id string) outcome {
 	return outcome{}
 }
 
+// step returns the last step that a replica has applied, or 0 if it has not opened its log yet.
+func (c *replicaSet) step(id string) ids.Step {
+	state := c.members[id].state.Load()
+	if state == nil {
+		return 0
+	}
+	return (*state)().Step
+}
+
 // awaitStep waits until a replica has applied at least the given step.
 func (c *replicaSet) awaitStep(id string, want ids.Step) {
 	c.t.Helper()
-	deadline := time.After(hangTimeout)
-	for {
-		select {
-		case s := <-c.members[id].steps:
-			if s >= want {
-				return
-			}
-		case <-deadline:
-			require.FailNow(c.t, fmt.Sprintf("replica %s does not see step %d", id, want))
-		}
-	}
+	what := fmt.Sprintf("replica %s to apply step %d", id, want)
+	testutil.Eventually(c.t, what, func() bool { return c.step(id) >= want })
 }
 
 // startWorkers runs workers that connect to all replicas, and returns a channel of their errors.
@@ -262,10 +262,19 @@ func (c *replicaSet) startWorkers(n int, change func(*worker.Config)) (ended []<
 	})
 }
 
+// startHeldWorkers runs workers that do not compute the job's last step before finish is called.
+func (c *replicaSet) startHeldWorkers(n int, lastStep int64) {
+	c.t.Helper()
+	hold := holdStep(lastStep)
+	c.release = hold.release
+	c.startWorkers(n, hold.apply)
+}
+
 // finish waits for the end of the replicas and compares the outputs of each with the undisturbed
 // run's.
 func (c *replicaSet) finish(prompt []byte, job outputs.JobFile, ids ...string) {
 	c.t.Helper()
+	c.release()
 	for _, id := range ids {
 		o := c.ended(id)
 		require.NoErrorf(c.t, o.err, "replica %s", id)
@@ -320,16 +329,4 @@ func (c *replicaSet) askLeader(
 
 	require.FailNow(c.t, fmt.Sprintf("no replica answers: %v", last))
 	return nil
-}
-
-// drain returns the values buffered in a channel.
-func drain(ch chan ids.Step) (got []ids.Step) {
-	for {
-		select {
-		case s := <-ch:
-			got = append(got, s)
-		default:
-			return got
-		}
-	}
 }
