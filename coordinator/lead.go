@@ -140,7 +140,7 @@ func (p *process) runTerm(ctx context.Context) error {
 	opts := &leader.Options{
 		Node: node, Blobs: p.blobs, Job: p.job.Load, Status: &p.status, Logger: cfg.Logger,
 		WorkerAdvice: cfg.WorkerAdvice, InlineLimit: cfg.Storage.inline(), Version: cfg.Version,
-		Nodes: cfg.Nodes, MinNodes: cfg.MinNodes, AllowMixedNumerics: cfg.AllowMixedNumerics,
+		Nodes: cfg.Nodes, MinNodes: cfg.MinNodes, Numerics: cfg.Numerics, AllowMixedNumerics: cfg.AllowMixedNumerics,
 		CommitEvery: cfg.CommitEvery, CommitWindow: cfg.CommitWindow, AllReduce: cfg.AllReduce,
 		HeartbeatTimeout: cfg.HeartbeatTimeout, StepTimeout: cfg.StepTimeout, WaitTimeout: cfg.WaitTimeout,
 		OnGeneration: cfg.Observer.GenerationStarted, OnCommit: cfg.Observer.Committed, Mark: cfg.Mark,

@@ -24,7 +24,8 @@ type cluster struct {
 	secure   *auth.Transport
 	token    *auth.Token // token is nil if the workers have certificates of their own, or none.
 	joinAddr string
-	started  bool // started is set once a run has had its workers.
+	started  bool   // started is set once a run has had its workers.
+	trained  []*run // trained lists the runs that this process has started.
 }
 
 // openCluster prints the command with which workers join all runs of the sweep.
@@ -80,6 +81,10 @@ func (c *cluster) train(ctx context.Context, r *run, cfg coordinator.Config, onU
 	}
 	c.started = true
 
+	// Otherwise, a CPU worker that is ready first would shut the GPU workers out of this run.
+	cfg.Numerics = c.numericsOf(r.spec.Model)
+	c.trained = append(c.trained, r)
+
 	cfg.Listener = listener
 	cfg.JoinAddr = c.joinAddr
 	cfg.WorkerAdvice = "start one with the command that the sweep has printed"
@@ -97,4 +102,15 @@ func (c *cluster) train(ctx context.Context, r *run, cfg coordinator.Config, onU
 
 	_, err = coordinator.Run(ctx, cfg)
 	return err
+}
+
+// numericsOf returns the numerics class with which this process has trained a model, or "" if it
+// has not. The class of a GPU depends on the model's shapes.
+func (c *cluster) numericsOf(model string) string {
+	for _, r := range c.trained {
+		if r.spec.Model == model && r.file != nil && r.file.Numerics != "" {
+			return r.file.Numerics
+		}
+	}
+	return ""
 }

@@ -88,7 +88,7 @@ func TestStayingWorkerFollowsItsToken(t *testing.T) {
 	coordinator("second", secret, token).mustEnd(0)
 	require.False(t, worker.hasExited(), worker.stderr.String())
 
-	coordinator("stranger", "DPT_TLS_DIR="+t.TempDir())
+	coordinator("other-ca", "DPT_TLS_DIR="+t.TempDir())
 	worker.mustEnd(4)
-	assert.Zero(t, countLines(filepath.Join(dir, "stranger", "metrics.jsonl")))
+	assert.Zero(t, countLines(filepath.Join(dir, "other-ca", "metrics.jsonl")))
 }

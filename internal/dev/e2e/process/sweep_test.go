@@ -158,6 +158,33 @@ func TestSweepOnRemoteWorkers(t *testing.T) {
 	}
 }
 
+// A later run starts with one worker, which must not change the numerics class between seeds.
+func TestSweepKeepsItsNumericsClass(t *testing.T) {
+	testutil.Extended(t)
+	t.Parallel()
+	data := filepath.Join(t.TempDir(), "data")
+	require.NoError(t, os.CopyFS(data, testutil.HeadSplits(mini.FS(), 64, 1, 1)))
+	out := t.TempDir()
+	sweep := start(t, "dpt", "sweep", "--preset", "custom", "--data", data, "--models", tinyModel, "--recipe", "paper",
+		"--tasks", "cb", "--methods", "dpt", "--seeds", "1,2", "--prompt-lengths", "3", "--bottlenecks", "2",
+		"--shots", "12", "--epochs", "1", "--max-source-length", "24", "--max-target-length", "2",
+		"--nodes", "1", "--listen", testutil.FreeAddr(t), "--out", out)
+	join := workerArgsOf(t, sweep)
+	startWorker := func(flags ...string) *process {
+		return startIn(t, []string{"DPT_TLS_DIR=" + t.TempDir()}, "dpt-worker", slices.Concat(join, flags)...)
+	}
+
+	startWorker("--engine", "portable", "--stay=false").mustEnd(0)
+	awaitLines(t, filepath.Join(out, "results.jsonl"), 1)
+
+	other := startWorker("--engine", "cpu")
+	testutil.Eventually(t, "a process to exit", func() bool { return other.hasExited() || sweep.hasExited() })
+	require.Contains(t, other.stderr.String(), `the job with "portable/`)
+
+	startWorker("--engine", "portable")
+	sweep.mustEnd(0)
+}
+
 // sweepResult is a line of a sweep's results.jsonl.
 type sweepResult struct {
 	Key         string            `json:"key"`
