@@ -157,6 +157,18 @@ func TestRightsOfTokens(t *testing.T) {
 	assert.Contains(t, c.run("status"+asUser), "was revoked")
 }
 
+func TestWorkerWithAUserTokenNamesTheRole(t *testing.T) {
+	c := startCoordinator(t, t.TempDir())
+	token := strings.TrimSpace(c.run("token create --token-only --role user"))
+	becomeAnotherUser(t)
+
+	var errs strings.Builder
+	args := []string{"--coord", c.addr, "--token", token}
+	cli.Run(t.Context(), workercmd.New(), args, cli.IO{Out: io.Discard, Err: &errs})
+	assert.Contains(t, errs.String(), "has the roles user, want worker")
+	assert.Contains(t, errs.String(), "dpt token create --role worker")
+}
+
 func TestReplacedTokensAreRevoked(t *testing.T) {
 	out := t.TempDir()
 	var list string

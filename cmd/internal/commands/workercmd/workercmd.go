@@ -191,6 +191,10 @@ func (f *workerFlags) run(
 	ctx context.Context, options model.Options, secure *auth.Transport, mode security.Mode, logger *slog.Logger,
 	progress io.Writer,
 ) error {
+	if err := secure.ForPeer(auth.Worker).CheckRole(); err != nil {
+		return fmt.Errorf("%w, or pass a token from dpt token create --role worker", err)
+	}
+
 	port, err := f.monitor.Open("dpt-worker", secure, mode, logger)
 	if err != nil {
 		return err
