@@ -55,6 +55,7 @@ func (f *benchFlags) bind(cmd *cli.Command) {
 	g.Choice(&f.Shape, "shape", "use random weights with architecture `NAME`: "+strings.Join(model.Shapes(), ", ")+
 		"; or "+embeddedShape+", the embedded model", shapes...)
 	g.String(&f.Model, "model", "benchmark "+models.Usage, models.Check)
+	g.Exclusive("model", "shape")
 	g.Int(&f.batch, "batch", "set the number of examples per step", cli.AtLeast(1))
 	g.Int(&f.MicroBatch, "micro-batch", "set the number of examples per micro-batch; 0 means the whole batch",
 		cli.AtLeast(0))
@@ -83,9 +84,6 @@ func (f *benchFlags) bind(cmd *cli.Command) {
 
 // check validates the parsed flags and locates the model.
 func (f *benchFlags) check(ctx context.Context, cmd *cli.Command, std cli.IO) (err error) {
-	if f.Model != "" && cmd.Changed("shape") {
-		return cmd.Usagef("--model %s and --shape %s are mutually exclusive", f.Model, f.Shape)
-	}
 	if f.Adapter.NeedsHead() && f.Classes == 0 {
 		return cmd.Usagef("--method %s trains only a linear head; pass --classes", f.Adapter.Method)
 	}

@@ -69,8 +69,11 @@ func (f *generationFlags) search(cmd *cli.Command, classifies bool) (pipeline.Ge
 
 	if classifies && !f.Sample {
 		cfg.TopK = nil
-		if cfg.Temperature != nil || cfg.TopP != nil || cfg.Seed != nil {
-			return cfg, cmd.Usagef("--temperature, --top-p and --seed have no effect on classification; omit them")
+		cfg.Temperature = nil
+		cfg.TopP = nil
+		cfg.Seed = nil
+		if err := cmd.Refuse("on classification", "temperature", "top-p", "seed"); err != nil {
+			return cfg, err
 		}
 	}
 

@@ -76,7 +76,7 @@ func TestBenchUsage(t *testing.T) {
 		"":                                 "no command given, want step or help",
 		"fast":                             "unknown command fast, want step or help",
 		"step --shape t5-xxl":              "--shape t5-xxl: want t5-small",
-		"step --model . --shape tiny":      "--model . and --shape tiny are mutually exclusive",
+		"step --model . --shape tiny":      "--model and --shape are mutually exclusive",
 		"step --micro-batch -1":            "--micro-batch -1: want at least 0",
 		"step --batch 0":                   "--batch 0: want at least 1",
 		"step --shape tiny --time -1s":     "want more than 0s",

@@ -232,3 +232,15 @@ func TestHubModelsThatCannotBeTrained(t *testing.T) {
 		assert.NotContainsf(t, errs, "recipe", "--model %s", model)
 	}
 }
+
+// A variable that is meant for training must not stop a command in which its flag has no effect.
+func TestSeedVariableDoesNotStopAClassifier(t *testing.T) {
+	testutil.Extended(t)
+	classifier(t)
+	_, _, errs := cmdtest.RunExact(t, nil, "predict", "runs/a", "cold", "--seed", "1")
+	assert.Contains(t, errs, "--seed has no effect on classification")
+
+	t.Setenv("DPT_SEED", "1")
+	code, _, errs := cmdtest.RunExact(t, nil, "predict", "runs/a", "cold")
+	assert.Zero(t, code, errs)
+}
