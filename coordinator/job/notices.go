@@ -14,13 +14,18 @@ type LogRecord struct {
 	Attrs   [][2]string `json:"attrs,omitempty"` // Attrs holds pairs of a key and a value.
 }
 
+// Fields returns the record's attributes.
+func (r LogRecord) Fields() []slog.Attr {
+	var fields []slog.Attr
+	for _, attr := range r.Attrs {
+		fields = append(fields, slog.String(attr[0], attr[1]))
+	}
+	return fields
+}
+
 // Log writes the record to logger.
 func (r LogRecord) Log(ctx context.Context, logger *slog.Logger) {
-	var args []any
-	for _, attr := range r.Attrs {
-		args = append(args, attr[0], attr[1])
-	}
-	logger.Log(ctx, r.Level, r.Message, args...)
+	logger.LogAttrs(ctx, r.Level, r.Message, r.Fields()...)
 }
 
 // String returns the record as one line, without its level.

@@ -73,7 +73,7 @@ func (h *lineHandler) Handle(_ context.Context, r slog.Record) error {
 	hasRemedy := slices.ContainsFunc(fields, func(a slog.Attr) bool { return a.Key == "remedy" })
 	switch {
 	case !ok, h.level < slog.LevelInfo, hasRemedy && r.Level >= slog.LevelWarn:
-		sentence = describe(r.Message, fields)
+		sentence = Describe(r.Message, fields)
 	case sentence == "":
 		return nil
 	}

@@ -81,8 +81,8 @@ func sentenceOf(message string, fields []slog.Attr) (sentence string, ok bool) {
 	return sentence, ok
 }
 
-// describe turns any other record into a sentence, in the form "message: reason (key value); remedy".
-func describe(message string, fields []slog.Attr) string {
+// Describe turns a log record into a sentence, in the form "message: reason (key value); remedy".
+func Describe(message string, fields []slog.Attr) string {
 	var details []string
 	var remedy string // It comes last, because it may end with a command.
 	for _, field := range fields {

@@ -84,7 +84,7 @@ func writeProgress(w io.Writer, j *coordpb.Job, s *rundir.Status) error {
 		row("Bottleneck", "%s", bottleneck)
 	}
 	for _, notice := range job.ParseNotices(j.Notices) {
-		row(noticeKind(notice), "%s", notice)
+		row(noticeKind(notice), "%s", cli.Describe(notice.Message, notice.Fields()))
 	}
 
 	if workers := s.Cluster.GetWorkers(); running && len(workers) > 0 {
