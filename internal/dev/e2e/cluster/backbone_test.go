@@ -131,7 +131,7 @@ func TestModelDownloadFailures(t *testing.T) {
 	s := settings()
 	s.Model = modeltest.Dir(t)
 	c := startCoordinator(t, s, 1, t.TempDir(), "")
-	openSession(t, c.addr) // the coordinator has loaded the model
+	awaitFile(t, filepath.Join(c.out, "job.json")) // The coordinator has computed the model's digest.
 	require.NoError(t, spoil(s.Model))
 	small := t.TempDir()
 

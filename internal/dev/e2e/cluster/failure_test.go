@@ -122,6 +122,7 @@ func TestFailedJobEndsAllReplicas(t *testing.T) {
 	s := settings()
 	id, poison := failingExample(t, s)
 	c := newReplicaSet(t, s, "a", "b", "c")
+	c.change = func(cfg *coordinator.Config) { cfg.Nodes = 3 } // A late worker would find no replica left.
 	ended := c.startWorkers(3, poison)
 	c.start("a", "b", "c")
 

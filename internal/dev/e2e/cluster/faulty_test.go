@@ -71,10 +71,17 @@ func TestStuckWorkerIsSuspended(t *testing.T) {
 		}
 	})
 
+	// The healthy workers leave the last step to the one that hangs.
+	hold := holdStep(job.Step)
+	healthy := func(cfg *worker.Config) {
+		note(cfg)
+		hold.apply(cfg)
+	}
+
 	calls := 0
 	c := startCoordinator(t, s, 3, t.TempDir(), "")
-	stopX, _ := c.startWorker("x", note)
-	stopY, _ := c.startWorker("y", note)
+	stopX, _ := c.startWorker("x", healthy)
+	stopY, _ := c.startWorker("y", healthy)
 
 	var inFlight float32 // identifies the prompt of the step in which the worker hangs
 	c.startWorker("stuck", alteringResults(func(prompt []float32, _ []model.Pair, _ *model.Result, _ []float32) {

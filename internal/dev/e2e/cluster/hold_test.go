@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/model"
-	"github.com/dptune/dpt/model/tiny"
 	"github.com/dptune/dpt/worker"
 )
 
@@ -23,9 +22,13 @@ func holdStep(step int64) *stepHold { return &stepHold{step: step} }
 
 func (h *stepHold) release() { h.released.Store(true) }
 
-// apply subjects a worker to the hold.
+// apply subjects a worker to the hold. It keeps a backbone that the test has configured before.
 func (h *stepHold) apply(cfg *worker.Config) {
 	cfg.Observer = h
+	if cfg.Open == nil {
+		withBackbone(func(b worker.Backbone) worker.Backbone { return b })(cfg)
+	}
+	open := cfg.Open
 
 	// The model polls Interrupted before each layer. Waiting there lets the worker stop as usual.
 	cfg.Open = func(dir string, options model.Options) (worker.Backbone, error) {
@@ -36,11 +39,7 @@ func (h *stepHold) apply(cfg *worker.Config) {
 			}
 			return interrupted()
 		}
-		backbone, err := model.Load(tiny.Opener(dir), options)
-		if err != nil {
-			return nil, err
-		}
-		return backbone, nil
+		return open(dir, options)
 	}
 }
 
