@@ -12,6 +12,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -180,34 +181,63 @@ func TestMultiCallExecutable(t *testing.T) {
 		testutil.ReadFile(t, alone, "adapter.safetensors"), "the prompts of two runs differ")
 }
 
+// untilLongEnough calls disturb with ever longer jobs, each in a new directory, until it reports that its
+// job did not end too soon. It returns the arguments of that call.
+//
+// Steps take milliseconds, and a test learns of them only after the outputs are written, so no fixed
+// length is enough on a fast machine with a busy disk.
+func untilLongEnough(t *testing.T, disturb func(out, steps string) bool) (out, steps string) {
+	for n := 60; ; n *= 4 {
+		out = t.TempDir()
+		steps = strconv.Itoa(n)
+		if disturb(out, steps) {
+			return out, steps
+		}
+		t.Logf("a job of %d steps ended too soon", n)
+	}
+}
+
 func TestResumeIsBitwiseIdentical(t *testing.T) {
 	t.Parallel()
-	dir := t.TempDir()
-	whole := filepath.Join(dir, "whole")
-	cut := filepath.Join(dir, "cut")
-	reference := start(t, "dpt-coord", smallJob(whole, "--steps", "60", "--local", "--nodes", "1")...)
+	startCut := func(out, steps string) *process {
+		return start(t, "dpt-coord", smallJob(out, "--steps", steps, "--local", "--nodes", "2")...)
+	}
+	cut, steps := untilLongEnough(t, func(out, steps string) bool {
+		metrics := filepath.Join(out, "metrics.jsonl")
+		for _, signal := range []syscall.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGKILL} {
+			done := countLines(metrics)
+			p := startCut(out, steps)
+			testutil.Eventually(t, "ten more steps", func() bool {
+				return p.hasExited() || countLines(metrics) >= done+10
+			})
+			_ = p.Process.Signal(signal) // It may have finished.
+			code := p.wait()
+
+			job, err := outputs.ReadJobFile(out)
+			require.NoError(t, err)
+			require.NotNil(t, job, p.stderr.String())
+			if job.Finished {
+				return false
+			}
+			if signal == syscall.SIGKILL {
+				continue
+			}
+			assert.Equalf(t, 1, code, "%v", signal)
+			assert.Containsf(t, p.stderr.String(), "to resume, run: "+programs+"/dpt-coord ", "%v", signal)
+
+			checkStopped(t, out)
+		}
+		return true
+	})
+	startCut(cut, steps).mustEnd(0)
+
+	whole := t.TempDir()
+	reference := start(t, "dpt-coord", smallJob(whole, "--steps", steps, "--local", "--nodes", "1")...)
 	reference.mustEnd(0)
 	out := reference.stdout.String()
 	assert.Contains(t, out, "training loss", "the summary lacks the loss or the prompt's path")
 	assert.Contains(t, out, filepath.Join(whole, "adapter.safetensors"),
 		"the summary lacks the loss or the prompt's path")
-
-	args := smallJob(cut, "--steps", "60", "--local", "--nodes", "2")
-	for i, signal := range []syscall.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGKILL} {
-		p := start(t, "dpt-coord", args...)
-		awaitLines(t, filepath.Join(cut, "metrics.jsonl"), 10*(i+1))
-		require.NoError(t, p.Process.Signal(signal))
-		code := p.wait()
-		if signal == syscall.SIGKILL {
-			continue
-		}
-		assert.Equalf(t, 1, code, "%v", signal)
-		assert.Containsf(t, p.stderr.String(), "to resume, run: "+programs+"/dpt-coord ", "%v", signal)
-
-		checkStopped(t, cut)
-	}
-
-	start(t, "dpt-coord", args...).mustEnd(0)
 	assert.Equal(t, testutil.ReadFile(t, cut, "adapter.safetensors"),
 		testutil.ReadFile(t, whole, "adapter.safetensors"), "adapter.safetensors of the interrupted run differs")
 }
@@ -275,26 +305,26 @@ func TestEverythingEmbedded(t *testing.T) {
 func TestWorkerCrashesDoNotChangeResults(t *testing.T) {
 	testutil.Extended(t)
 	t.Parallel()
-	dir := t.TempDir()
-	whole := filepath.Join(dir, "whole")
-	hurt := filepath.Join(dir, "hurt")
-	start(t, "dpt-coord", smallJob(whole, "--steps", "60", "--local", "--nodes", "1")...).mustEnd(0)
+	hurt, steps := untilLongEnough(t, func(out, steps string) bool {
+		coord := start(t, "dpt-coord", smallJob(out, "--steps", steps, "--nodes", "2", "--listen", "127.0.0.1:0",
+			"--log-format", "json", "--heartbeat-timeout", "1s")...)
+		addr := workerAddrOf(t, coord)
+		first := start(t, "dpt-worker", "--coord", addr, "--cpu")
+		second := start(t, "dpt-worker", "--coord", addr)
+		metrics := filepath.Join(out, "metrics.jsonl")
+		awaitLines(t, metrics, 5)
+		killErr := first.Process.Kill() // A signal fails if the worker has already exited with its job.
 
-	coord := start(t, "dpt-coord", smallJob(hurt, "--steps", "60", "--nodes", "2", "--listen", "127.0.0.1:0",
-		"--log-format", "json", "--heartbeat-timeout", "1s")...)
-	addr := workerAddrOf(t, coord)
-	first := start(t, "dpt-worker", "--coord", addr, "--cpu")
-	second := start(t, "dpt-worker", "--coord", addr)
-	metrics := filepath.Join(hurt, "metrics.jsonl")
-	awaitLines(t, metrics, 5)
-	require.NoError(t, first.Process.Kill())
+		third := start(t, "dpt-worker", "--coord", addr)
+		awaitLines(t, metrics, 15)
+		stopErr := third.Process.Signal(syscall.SIGSTOP) // The connection stays open.
+		coord.mustEnd(0)
+		second.mustEnd(0)
+		return killErr == nil && stopErr == nil
+	})
 
-	third := start(t, "dpt-worker", "--coord", addr)
-	awaitLines(t, metrics, 15)
-	// The connection stays open.
-	require.NoError(t, third.Process.Signal(syscall.SIGSTOP))
-	coord.mustEnd(0)
-	second.mustEnd(0)
+	whole := t.TempDir()
+	start(t, "dpt-coord", smallJob(whole, "--steps", steps, "--local", "--nodes", "1")...).mustEnd(0)
 	assert.Equal(t, testutil.ReadFile(t, hurt, "adapter.safetensors"),
 		testutil.ReadFile(t, whole, "adapter.safetensors"),
 		"adapter.safetensors of the run with killed workers differs")
