@@ -53,6 +53,7 @@ func TestCommandsReadACoordinatorThatStays(t *testing.T) {
 		assert.Contains(t, text, want, "dpt %v", args)
 	}
 
+	require.True(t, coord.stderr.Await("the job has ended"), coord.stderr.String())
 	require.NoError(t, coord.Process.Signal(syscall.SIGTERM))
 	coord.mustEnd(0)
 }
