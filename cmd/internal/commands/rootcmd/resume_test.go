@@ -86,10 +86,18 @@ func TestRunningJobKeepsEditsAndFollowsEvaluations(t *testing.T) {
 	out := t.TempDir()
 	flags := strings.Fields("--steps 100000 --eval-every 1 --lr 1e-20")
 	p := startProgram(t, []string{"dpt", "train", "--out", out}, tinyJob(t), flags)
-	testutil.Eventually(t, "evaluations after the best one", func() bool {
+	evaluations := func() int {
 		state, _ := os.ReadFile(filepath.Join(out, "trainer_state.json"))
-		return strings.Count(string(state), "eval_loss") > 5
+		return strings.Count(string(state), "eval_loss")
+	}
+	var seen int
+	testutil.Eventually(t, "evaluations after the best one", func() bool {
+		seen = evaluations()
+		return seen > 5
 	})
+
+	// The best adapter is written after the evaluations that chose it, and before any later ones.
+	testutil.Eventually(t, "the best adapter", func() bool { return evaluations() > seen })
 	plantFile(t, out, "adapter/README.md")
 	p.stop()
 
