@@ -2,12 +2,12 @@ package browser
 
 import (
 	"bufio"
-	"bytes"
 	"io"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -77,9 +77,12 @@ func replace(old, by string) fault {
 	return func(line []byte) []byte { return []byte(r.Replace(string(line))) }
 }
 
+// firstStep must not match an event that starts at step 10 or later, which may also end the job.
+var firstStep = regexp.MustCompile(`^data: .*"steps":\{"step":\[1\b`)
+
 // dropSteps drops the event that carries the first step.
 func dropSteps(line []byte) []byte {
-	if bytes.HasPrefix(line, []byte("data: ")) && bytes.Contains(line, []byte(`"steps":{"step":[1`)) {
+	if firstStep.Match(line) {
 		return nil
 	}
 	return line
