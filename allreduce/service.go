@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 
 	"github.com/dptune/dpt/internal/net/connlimit"
-	"github.com/dptune/dpt/internal/panics"
+	"github.com/dptune/dpt/internal/panics/grpcpanics"
 )
 
 // The gRPC service has one streaming method for all-reduces. The receiver sends response metadata
@@ -61,7 +61,7 @@ const (
 )
 
 func serverOptions(c Config) []grpc.ServerOption {
-	options := slices.Concat(connlimit.ServerOptions(), panics.ServerOptions(c.Logger))
+	options := slices.Concat(connlimit.ServerOptions(), grpcpanics.ServerOptions(c.Logger))
 	options = append(options,
 		grpc.MaxRecvMsgSize(c.MaxMessageBytes),
 		grpc.InitialWindowSize(window),

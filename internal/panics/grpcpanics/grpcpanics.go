@@ -1,4 +1,6 @@
-package panics
+// Package grpcpanics keeps a gRPC server running if a handler panics. It is separate from package
+// panics, so that the model and the data sets do not depend on gRPC.
+package grpcpanics
 
 import (
 	"context"
@@ -8,6 +10,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/dptune/dpt/internal/panics"
 )
 
 // ServerOptions returns gRPC options with which a panic in a handler, or in an interceptor that is
@@ -30,8 +34,8 @@ func ServerOptions(log *slog.Logger) []grpc.ServerOption {
 
 // catchCall keeps the value of a panic from the caller, because it may quote another client's data.
 func catchCall(log *slog.Logger, method string, handle func() error) error {
-	err := Catch(handle)
-	recovered, ok := errors.AsType[*Error](err)
+	err := panics.Catch(handle)
+	recovered, ok := errors.AsType[*panics.Error](err)
 	if !ok {
 		return err
 	}

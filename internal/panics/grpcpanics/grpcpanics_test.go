@@ -1,4 +1,4 @@
-package panics_test
+package grpcpanics_test
 
 import (
 	"context"
@@ -13,7 +13,7 @@ import (
 	health "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
-	"github.com/dptune/dpt/internal/panics"
+	"github.com/dptune/dpt/internal/panics/grpcpanics"
 	"github.com/dptune/dpt/internal/testutil"
 )
 
@@ -32,7 +32,7 @@ func (panickingService) Watch(*health.HealthCheckRequest, health.Health_WatchSer
 
 func TestPanicFailsOneCall(t *testing.T) {
 	var log testutil.Output
-	server := grpc.NewServer(panics.ServerOptions(slog.New(slog.NewTextHandler(&log, nil)))...)
+	server := grpc.NewServer(grpcpanics.ServerOptions(slog.New(slog.NewTextHandler(&log, nil)))...)
 	health.RegisterHealthServer(server, panickingService{})
 	listener := testutil.Listen(t)
 	go func() { _ = server.Serve(listener) }()
