@@ -120,15 +120,13 @@ func (at placement) upload(
 // placements lists the nonzero placements to test.
 var placements = []placement{{row: 1, col: 1}, {row: 2, col: 3}, {row: 5, col: 6}}
 
+var nans = slices.Repeat([]float32{float32(math.NaN())}, 256*256)
+
 // dirty fills the free memory of ws with NaNs.
 func dirty(e engine.Engine, ws engine.Workspace) {
-	nan := make([]float32, 1<<16)
-	for i := range nan {
-		nan[i] = float32(math.NaN())
-	}
 	mark := ws.Mark()
 	for _, p := range []engine.Precision{engine.Wide, engine.Narrow, engine.Wide, engine.Narrow} {
-		e.Upload(ws.Tensor(p, 256, 256), nan)
+		e.Upload(ws.Tensor(p, 256, 256), nans)
 	}
 	ws.Release(mark)
 }

@@ -69,7 +69,7 @@ func runRowOps(t *testing.T, e engine.Engine) (results [][]float64, numerics str
 	const seed = 4
 	for _, o := range rowOps(rand.New(rand.NewPCG(seed, 0))) {
 		in, ids := o.operands(rand.New(rand.NewPCG(seed, 1)), numericsRows)
-		results = append(results, o.run(t, e, placement{}, seed, in, ids, 0, numericsRows)...)
+		results = append(results, o.run(t, e, e.NewWorkspace(), placement{}, seed, in, ids, 0, numericsRows)...)
 	}
 	return results, e.Numerics()
 }

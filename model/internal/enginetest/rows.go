@@ -283,6 +283,13 @@ func (s *suite) rowOps(t *testing.T) {
 	eng := s.engine(t, 1)
 	many := s.engine(t, 3)
 	ref := reference(t)
+
+	// A new workspace for each of the thousands of runs would spend most of the time on page faults.
+	workspaces := map[engine.Engine]engine.Workspace{}
+	for _, e := range []engine.Engine{eng, many, ref} {
+		workspaces[e] = e.NewWorkspace()
+	}
+
 	for seed := range uint64(8) {
 		shapes := rand.New(rand.NewPCG(seed, 0))
 		n := []int{1, 2, 63, 64, 65, 130, 200, 17}[seed]
@@ -291,7 +298,7 @@ func (s *suite) rowOps(t *testing.T) {
 				r := rand.New(rand.NewPCG(seed, 1))
 				in, ids := o.operands(r, n)
 				run := func(e engine.Engine, from, rows int) [][]float64 {
-					return o.run(t, e, placement{}, seed, in, ids, from, rows)
+					return o.run(t, e, workspaces[e], placement{}, seed, in, ids, from, rows)
 				}
 
 				want := run(ref, 0, n)
@@ -304,7 +311,7 @@ func (s *suite) rowOps(t *testing.T) {
 				}
 
 				for _, at := range placements {
-					for i, x := range o.run(t, many, at, seed, in, ids, 0, n) {
+					for i, x := range o.run(t, many, workspaces[many], at, seed, in, ids, 0, n) {
 						checkIdentical(t, fmt.Sprintf("result %d with operands at %+v", i, at), x, got[i])
 					}
 				}
@@ -333,10 +340,11 @@ func (o rowOp) operands(r *rand.Rand, n int) (in [][]float32, ids []int32) {
 	return in, ids
 }
 
-// run computes the op on some of the rows, in dirty memory.
+// run computes the op on some of the rows, in dirty memory. It resets ws, which belongs to e.
 func (o rowOp) run(
 	t *testing.T,
 	e engine.Engine,
+	ws engine.Workspace,
 	at placement,
 	seed uint64,
 	data [][]float32,
@@ -345,7 +353,7 @@ func (o rowOp) run(
 ) [][]float64 {
 	t.Helper()
 	f := o.make(e, rand.New(rand.NewPCG(seed, 2)))
-	ws := e.NewWorkspace()
+	ws.Reset()
 	dirty(e, ws)
 
 	var in []engine.Tensor
