@@ -37,6 +37,9 @@ build = echo 'Building bin/dpt.' >&2 && total=$$(($$($(GO) list -deps -tags '$(1
 cores := $(or $(GOMAXPROCS),$(shell getconf _NPROCESSORS_ONLN))
 TEST_JOBS ?= $(or $(filter 1 2 3,$(cores)),4)
 
+# Linking takes half of the CPU time of "make test", and gold is faster than the default linker.
+has_gold = $(shell $$($(GO) env CC) -fuse-ld=gold -Wl,--version 2>/dev/null | grep '^GNU gold')
+
 # The lint target runs vet. The timeout is for a whole package on a busy machine; testutil.Watchdog
 # ends a hung test sooner.
 gotest = $(GO) test -vet=off -timeout 1h -p $(TEST_JOBS) -parallel $(TEST_JOBS)
@@ -149,7 +152,8 @@ packages = $(GO) list ./...
 # The tests of the real programs are extended tests.
 .PHONY: test
 test: ## Run the unit and integration tests, offline.
-	$(same_cgo_flags) $(gotest) $$($(packages) | grep -v /internal/dev/e2e/process)
+	$(same_cgo_flags) $(gotest) $(if $(has_gold),-ldflags=-extldflags=-fuse-ld=gold) \
+	  $$($(packages) | grep -v /internal/dev/e2e/process)
 
 .PHONY: test-data
 test-data: ## Download the public data sets of the tests to bin/test-data.
