@@ -208,7 +208,7 @@ func TestUnreadableFiles(t *testing.T) {
 		},
 		"a short row": {
 			map[string]string{"val.csv": "text,price,new,stars\na,b,c,good\na,b,c\n"},
-			"val.csv:3: the line and the header have different numbers",
+			"val.csv:3: the line has 3 fields, but the table has 4 columns",
 		},
 		"an open quote": {
 			map[string]string{"val.csv": "text,price,new,stars\n\"a,b,c,good\n"},

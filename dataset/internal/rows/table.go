@@ -190,8 +190,8 @@ func (t *Table) Read() (record []string, err error) {
 	}
 
 	if n := len(record); n > len(t.Columns) || slices.ContainsFunc(t.Columns[n:], t.opt.uses) {
-		return nil, setting.Errorf("the line and the header have different numbers of fields; check %s and %s",
-			DelimiterOption, quotingOption)
+		return nil, setting.Errorf("the line has %d fields, but the table has %d columns; check %s and %s",
+			n, len(t.Columns), DelimiterOption, quotingOption)
 	}
 	return append(record, make([]string, len(t.Columns)-len(record))...), nil
 }
