@@ -34,8 +34,10 @@ var sentences = map[string]string{
 	"evaluating":        "Evaluating step {step}: {examples} of {of} examples.",
 	"job stopped early": "Stopped early at step {step} of {of}. The best was step {best}.",
 	"worker left":       "Worker {worker} left: {reason}.",
-	"training resumed":  "Training has resumed after step {after_step}.",
 	"replica returned":  "Replica {id} is back after {after}.",
+
+	// A job ends.
+	"generation started to evaluate the whole split": "Evaluating the whole split on {workers:worker}.",
 
 	// A worker starts.
 	"joined the coordinator; waiting for its job to start": "Waiting for the job at {coordinator} to start.",
@@ -51,6 +53,7 @@ var sentences = map[string]string{
 	// Another line says the same, or only an operator needs the record.
 	"job length":                     "",
 	"training data":                  "",
+	"training resumed":               "",
 	"model downloaded":               "",
 	"derived the CA from the secret": "",
 	"join token created":             "",
