@@ -32,7 +32,7 @@ func (b *Bar) Show(u *coordpb.JobUpdate) {
 		fmt.Fprintln(b.Above(), cli.Fit(b.Above(), b.plan()))
 	}
 	if b.firstEstimate() {
-		fmt.Fprintf(b.Above(), "Estimated time: %s.\n", format.Duration(b.job.SecondsLeft))
+		fmt.Fprintf(b.Above(), "Estimated time for the steps: %s.\n", format.Duration(b.job.SecondsLeft))
 	}
 
 	if b.waiting.IsZero() {

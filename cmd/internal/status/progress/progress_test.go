@@ -47,7 +47,7 @@ func TestBarStartsWithThePlan(t *testing.T) {
 
 	for _, want := range []string{
 		"Training lora (7 parameters) on embedded: 30 steps of 8 examples, 1.5 epochs, learning rate 0.001.\n",
-		"Estimated time: 1h02m.\n",
+		"Estimated time for the steps: 1h02m.\n",
 	} {
 		assert.Equalf(t, 1, strings.Count(out.String(), want), "got %q, want %q once", &out, want)
 	}
