@@ -230,4 +230,7 @@ func TestReplacedSessionRetriesUnlessItMayBeAClone(t *testing.T) {
 	replaced := &tracker.Worker{Origin: "10.0.0.1"}
 	assert.Equal(t, codes.Unavailable, codeForReplaced(replaced, &tracker.Worker{Origin: "10.0.0.1"}))
 	assert.Equal(t, codes.FailedPrecondition, codeForReplaced(replaced, &tracker.Worker{Origin: "10.0.0.2"}))
+
+	behindSameNAT := &tracker.Worker{Origin: "10.0.0.1", Addr: "192.168.0.2:7000"}
+	assert.Equal(t, codes.FailedPrecondition, codeForReplaced(replaced, behindSameNAT))
 }

@@ -2,6 +2,7 @@ package tracker
 
 import (
 	"fmt"
+	"strings"
 
 	"github.com/dptune/dpt/internal/net/identity"
 )
@@ -14,12 +15,15 @@ func (w *Worker) Identity() string { return identity.Qualify(w.Key, w.requestedI
 // with the same key has the same ID, or the same all-reduce address on the same machine. Machines
 // on different private networks may have the same address; see [Tracker.Member].
 //
+// A reconnect may have another IP address, because a machine that changes networks can return before
+// its old session has timed out.
+//
 // Workers with different keys never conflict, so none can displace or lock out another.
 func (t *Tracker) Conflict(w *Worker) (same *Worker, err error) {
 	for _, o := range t.workers {
 		switch {
 		case o.Key != w.Key:
-		case o.requestedID == w.requestedID && o.Host == w.Host && o.Addr == w.Addr:
+		case o.requestedID == w.requestedID && o.Host == w.Host && portOf(o.Addr) == portOf(w.Addr):
 			return o, nil
 		case o.requestedID == w.requestedID:
 			return nil, fmt.Errorf("the worker id %s of %s is taken by %s; every worker needs an id of its own",
@@ -31,6 +35,9 @@ func (t *Tracker) Conflict(w *Worker) (same *Worker, err error) {
 	}
 	return nil, err
 }
+
+// portOf returns the port of a host:port.
+func portOf(addr string) string { return addr[strings.LastIndexByte(addr, ':')+1:] }
 
 // assignID extends the ID of w with its key if another worker has it. That worker may be an
 // impostor, or an earlier process on a machine that lost power; w need not wait to find out.

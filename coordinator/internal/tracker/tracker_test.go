@@ -27,7 +27,7 @@ func namesOf(list []*Worker) (names []string) {
 func TestConflict(t *testing.T) {
 	tr := New(slog.New(slog.DiscardHandler))
 	a := testWorker("a", "h1", "h1:1")
-	b := testWorker("b", "h2", "h2:1")
+	b := testWorker("b", "h2", "h2:3")
 	tr.Add(a)
 	tr.Add(b)
 
@@ -39,10 +39,11 @@ func TestConflict(t *testing.T) {
 	}{
 		{"new", testWorker("c", "h3", "h3:1"), nil, ""},
 		{"the same process again", testWorker("a", "h1", "h1:1"), a, ""},
+		{"the same process on another network", testWorker("a", "h1", "[2001:db8::7]:1"), a, ""},
 		{"its id from another host", testWorker("a", "h3", "h3:1"), nil, "the worker id a of"},
-		{"its id at another address", testWorker("a", "h1", "h1:2"), nil, "the worker id a of"},
+		{"its id at another port", testWorker("a", "h1", "h1:2"), nil, "the worker id a of"},
 		{"its address under another id", testWorker("c", "h1", "h1:1"), nil, "the all-reduce address h1:1 of worker c"},
-		{"id of one and address of another", testWorker("a", "h1", "h2:1"), nil, "the worker id a of"},
+		{"id of one and address of another", testWorker("a", "h1", "h2:3"), nil, "the worker id a of"},
 	} {
 		same, err := tr.Conflict(c.w)
 		assert.Same(t, c.same, same, c.name)
