@@ -120,7 +120,10 @@ func ReadJob(dir string) (*coordpb.Job, error) {
 
 	if n := len(steps); n > 0 {
 		j.Last = steps[n-1].Proto()
-		j.Step = max(j.Step, j.Last.Step)
+		if j.Last.Step > j.Step {
+			j.Step = j.Last.Step
+			j.StateDigest = steps[n-1].StateDigest
+		}
 		weight := float64(j.Last.Step-steps[0].Step+1) / float64(n)
 		for _, l := range steps {
 			if l.Step > counted {

@@ -28,6 +28,16 @@ func TestReadJobReadsOnlyTheTail(t *testing.T) {
 	assert.Equal(t, 2000.0, j.Seconds)
 }
 
+func TestReadJobAfterCrashHasDigestOfLastStep(t *testing.T) {
+	dir := t.TempDir()
+	testutil.WriteFile(t, filepath.Join(dir, "job.json"), []byte(`{"step":0,"state_digest":"aa"}`))
+	testutil.WriteFile(t, filepath.Join(dir, "metrics.jsonl"), []byte(`{"step":1,"state_digest":"bb"}`+"\n"))
+
+	j, err := ReadJob(dir)
+	require.NoError(t, err)
+	assert.Equal(t, "bb", j.StateDigest)
+}
+
 func TestNamedPipeDoesNotBlockReadJob(t *testing.T) {
 	for _, name := range []string{"job.json", "metrics.jsonl", "eval.jsonl"} {
 		dir := t.TempDir()
