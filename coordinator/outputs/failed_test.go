@@ -12,9 +12,9 @@ import (
 
 func TestFailedErrorListsCommittedSteps(t *testing.T) {
 	for committed, want := range []string{
-		"or state directory",
-		"or state directory (step 1 of 9 is committed and kept in d)",
-		"or state directory (steps 1 to 2 of 9 are committed and kept in d)",
+		"why",
+		"why (step 1 of 9 is committed and kept in d)",
+		"why (steps 1 to 2 of 9 are committed and kept in d)",
 	} {
 		err := &FailedError{
 			Failure:   fsm.Failure{Step: 3, Reason: "why"},

@@ -42,7 +42,11 @@ func isAny(err error, targets ...error) bool {
 
 // withRemedy adds the flags that resolve an error of the coordinator.
 func withRemedy(err error) error {
+	_, jobFailed := errors.AsType[*coordinator.FailedError](err)
 	switch {
+	case jobFailed:
+		return fmt.Errorf("%w; pass --resume to retry on other workers, or use another --out or --state-dir for a "+
+			"corrected job", err)
 	case errors.Is(err, coordinator.ErrNoLocks):
 		return fmt.Errorf("%w; mount it with locks, as with Lustre's flock option, or pass a --state-dir on another "+
 			"file system", err)
