@@ -106,15 +106,15 @@ func (l *Leader) limitWait() {
 	case available < min(l.cfg.MinNodes, jr.requiredWorkers()):
 		// A worker that connected in time may finish loading the model, which has its own limit.
 		if !l.workers.AnyJoining(jr.idle.ExceededAt()) {
-			jr.fail("%w after %v: %s", ErrGaveUp, l.cfg.WaitTimeout, l.waitReason())
+			jr.stopReplica("%w after %v: %s", ErrGaveUp, l.cfg.WaitTimeout, l.waitReason())
 		}
 	case failing:
-		jr.fail("%w after %v: %w", ErrGaveUp, l.cfg.WaitTimeout, jr.recovery.describe())
+		jr.stopReplica("%w after %v: %w", ErrGaveUp, l.cfg.WaitTimeout, jr.recovery.describe())
 	case available < jr.requiredWorkers():
 		l.logger.Warn("starting with fewer workers than requested; the others may join later",
 			"ready", available, "want", l.cfg.Nodes, "waited", l.cfg.WaitTimeout)
 		jr.started = true
 	case !l.blobs.Has(blob):
-		jr.fail("%w after %v: no replica has sent the trainer state", ErrGaveUp, l.cfg.WaitTimeout)
+		jr.stopReplica("%w after %v: no replica has sent the trainer state", ErrGaveUp, l.cfg.WaitTimeout)
 	}
 }
