@@ -98,11 +98,8 @@ func (m *Member) join(ctx context.Context) error {
 		}
 
 		message := "cannot join the cluster yet; retrying"
-		remedy := dial.NoCoordinatorRemedy
+		remedy := dial.RemedyFor(err)
 		delay := joinRetry
-		if dial.IsStalled(err) {
-			remedy = dial.StalledRemedy
-		}
 		if _, wrongClock := errors.AsType[*ClockError](err); wrongClock {
 			message = "the clock of this machine or of the coordinator is wrong; retrying"
 			remedy = "synchronize the clocks, for example with NTP"

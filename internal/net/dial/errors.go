@@ -5,15 +5,27 @@ import (
 	"errors"
 	"net"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 
 	"google.golang.org/grpc/status"
 )
 
-// NoCoordinatorRemedy is the advice for a process that cannot reach any coordinator.
-const NoCoordinatorRemedy = "start the coordinator, or correct its address; " +
-	"without --listen, it accepts only its own machine"
+// NoLeader is part of the error of a replica that cannot redirect its caller to a leader.
+const NoLeader = "knows of no leader"
+
+// RemedyFor returns the advice for a process whose attempts to reach a coordinator have all failed.
+func RemedyFor(attempts ...error) string {
+	hasNoLeader := func(err error) bool { return strings.Contains(err.Error(), NoLeader) }
+	switch {
+	case slices.ContainsFunc(attempts, IsStalled):
+		return StalledRemedy
+	case slices.ContainsFunc(attempts, hasNoLeader):
+		return "wait for the election, which needs a majority of the replicas"
+	}
+	return "start the coordinator, or correct its address; without --listen, it accepts only its own machine"
+}
 
 // ResolveError reports a failed host lookup. It is often transient, because a cluster's DNS records
 // may be created after its processes start.

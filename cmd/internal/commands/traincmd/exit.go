@@ -12,7 +12,7 @@ import (
 	"github.com/dptune/dpt/internal/fault"
 )
 
-var errNotStarted = errors.New("stopped before the job started")
+var errNotStarted = errors.New("stopped before the job started or resumed")
 
 // explain adds a remedy and an exit code to an error of the coordinator, which may be nil.
 func (o *options) explain(cmd *cli.Command, err error) error {
