@@ -122,7 +122,10 @@ func (srv *Server) findOutputs(ctx context.Context) (names []string, err error) 
 		}
 	}
 	if reason := srv.opts.Status.StartFailure.Load(); reason != nil {
-		return nil, leader.CannotStartError(*reason)
+		if relayed {
+			return nil, leader.CannotStartError(*reason)
+		}
+		return srv.findEarlierOutputs(*reason)
 	}
 
 	recorded := srv.opts.Status.Recorded.Load()
@@ -145,6 +148,21 @@ func (srv *Server) findOutputs(ctx context.Context) (names []string, err error) 
 			"with a new best score, or for the job to end")
 	case len(names) == 0 && relayed:
 		return nil, errNoFiles
+	}
+	return names, nil
+}
+
+// findEarlierOutputs returns the files of a job that had ended before this start failed for the given
+// reason. Otherwise, deleting a finished job's data would lock its result in the coordinator's volume.
+func (srv *Server) findEarlierOutputs(reason string) ([]string, error) {
+	if !srv.node.Replayed() {
+		return nil, status.Errorf(codes.Unavailable, "replica %s is replaying its log", srv.node.ID())
+	}
+
+	s := srv.node.Status()
+	names, err := outputs.FinalFiles(srv.opts.Out, s.JobID, s.Failure == nil)
+	if err != nil || !s.Over || len(names) == 0 {
+		return nil, leader.CannotStartError(reason)
 	}
 	return names, nil
 }

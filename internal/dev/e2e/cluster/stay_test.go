@@ -61,6 +61,30 @@ func TestCoordinatorStaysAfterItsJobAndAfterARestart(t *testing.T) {
 	}
 }
 
+func TestResultCanBeFetchedAfterAFailedRestart(t *testing.T) {
+	out := t.TempDir()
+	first := startCoordinator(t, settings(), 1, out, "")
+	first.startWorker("w", nil)
+	first.finish()
+	want := readFile(t, out, "adapter.safetensors")
+
+	withoutData := settings()
+	withoutData.Data = filepath.Join(t.TempDir(), "nowhere")
+	longer := settings()
+	longer.Steps++
+
+	for name, s := range map[string]job.Settings{"missing data": withoutData, "a refused extension": longer} {
+		c := startCoordinatorWith(t, s, 1, out, "", coordinatorStays)
+		c.await(coordpb.StatusFailed)
+
+		dir := t.TempDir()
+		_, err := clientOf(t, c.addr).Fetch(t.Context(), dir, nil)
+		require.NoError(t, err, name)
+		assert.Equal(t, want, readFile(t, dir, "adapter.safetensors"), name)
+		assert.Error(t, c.leave().err, name)
+	}
+}
+
 func TestCoordinatorStaysWithTheReasonOfAFailure(t *testing.T) {
 	withoutData := settings()
 	withoutData.Data = filepath.Join(t.TempDir(), "nowhere")
