@@ -16,6 +16,7 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/internal/leader"
 	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/net/dial"
 )
 
@@ -195,5 +196,11 @@ func (srv *Server) relayToHolder(request proto.Message, stream grpc.ServerStream
 // fileError logs err and returns an error that does not expose its details to the client.
 func (srv *Server) fileError(err error) error {
 	srv.logger.Warn("failed to read the job's files", "reason", err)
-	return status.Error(codes.Unavailable, "cannot read the job's files; see the coordinator's log")
+
+	// Clients retry Unavailable forever. That helps only if a file was just replaced, or the storage recovers.
+	code := codes.Aborted
+	if errors.Is(err, fs.ErrNotExist) || fault.IsIO(err) {
+		code = codes.Unavailable
+	}
+	return status.Error(code, "cannot read the job's files; see the coordinator's log")
 }

@@ -1,12 +1,15 @@
 package cluster
 
 import (
+	"os"
 	"path/filepath"
 	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/coordpb"
@@ -83,6 +86,19 @@ func TestResultCanBeFetchedAfterAFailedRestart(t *testing.T) {
 		assert.Equal(t, want, readFile(t, dir, "adapter.safetensors"), name)
 		assert.Error(t, c.leave().err, name)
 	}
+}
+
+func TestFetchFailsIfALinkLeavesTheRun(t *testing.T) {
+	out := t.TempDir()
+	require.NoError(t, os.Symlink(t.TempDir(), filepath.Join(out, "adapter")))
+	c := startCoordinatorWith(t, settings(), 1, out, "", coordinatorStays)
+	c.startWorker("w", nil)
+	c.await(coordpb.StatusFinished)
+
+	_, err := clientOf(t, c.addr).Fetch(t.Context(), t.TempDir(), nil)
+	assert.ErrorContains(t, err, "cannot read the job's files")
+	assert.Equal(t, codes.Aborted, status.Code(err))
+	assert.NoError(t, c.leave().err)
 }
 
 func TestCoordinatorStaysWithTheReasonOfAFailure(t *testing.T) {
