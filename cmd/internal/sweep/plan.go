@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"math"
 	"path/filepath"
-	"slices"
 	"time"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
@@ -88,10 +87,10 @@ func (p Plan) Jobs(dir string) (jobs []*coordpb.Job, _ error) {
 	return jobs, nil
 }
 
-// Count returns the number of jobs that have one of the statuses.
-func Count(jobs []*coordpb.Job, statuses ...string) (n int) {
+// Count returns the number of jobs that have the status.
+func Count(jobs []*coordpb.Job, status string) (n int) {
 	for _, j := range jobs {
-		if slices.Contains(statuses, j.Status) {
+		if j.Status == status {
 			n++
 		}
 	}

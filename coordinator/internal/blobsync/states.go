@@ -25,7 +25,7 @@ func (s *Sync) write(b ids.Blob, fill func(io.Writer) error) error {
 		}
 	}
 
-	// Unloading a job cancels the generation of its initial state, which is no fault of the disk.
+	// Stopping the replica cancels the generation of the initial state, which is no fault of the disk.
 	if err != nil && !errors.Is(err, context.Canceled) {
 		s.opts.Node.Fail(err)
 	}

@@ -46,7 +46,7 @@ type Server struct {
 	turnTimeout time.Duration // Overridden in tests.
 }
 
-// NewServer returns a server for the model of the current job. loaded returns nil if there is none.
+// NewServer returns a server for the job's model. loaded returns nil until the job has started.
 func NewServer(loaded func() *job.Job, logger *slog.Logger) *Server {
 	return &Server{loaded: loaded, logger: logger, turnTimeout: turnTimeout}
 }

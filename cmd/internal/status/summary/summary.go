@@ -132,7 +132,7 @@ func (r *Report) Write(w io.Writer, asJSON bool) error {
 	if r.Epochs > 1 {
 		fmt.Fprintf(&b, "Mean training loss per token: %.4f in the first epoch, %.4f in the last.\n",
 			r.FirstEpochLoss, r.LastEpochLoss)
-	} else if r.Epochs == 1 { // Version 0.4 recorded no losses.
+	} else if r.Epochs == 1 {
 		fmt.Fprintf(&b, "Mean training loss per token: %.4f.\n", r.LastEpochLoss)
 	}
 
