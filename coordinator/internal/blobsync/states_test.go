@@ -16,8 +16,8 @@ import (
 func TestOnlyACanceledWriteSparesTheReplica(t *testing.T) {
 	errDisk := errors.New("input/output error")
 	for name, test := range map[string]struct{ err, wantFatal error }{
-		"the job is unloaded": {fmt.Errorf("initial state: %w", context.Canceled), nil},
-		"the disk fails":      {errDisk, errDisk},
+		"the replica stops": {fmt.Errorf("initial state: %w", context.Canceled), nil},
+		"the disk fails":    {errDisk, errDisk},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newTestReplica(t)

@@ -30,7 +30,8 @@ func Wait() *cli.Command {
 			"coordinator outages. Interrupting it does not affect the job.")
 	cmd.Short = "Wait for a job to finish"
 	cmd.Common = []string{"coord", "out", "fetch", "token", "secret-file"}
-	cmd.Notes = "The exit code is 0 if the job finished, 1 if the wait was interrupted, and 3 if the job failed."
+	cmd.Notes = "The exit code is 0 if the job finished, 1 if the wait was interrupted, and 3 if the job failed. " +
+		"In a sweep, the command waits for only one run that has started, by default the latest."
 	cmd.Examples = []cli.Example{{Command: "dpt wait --coord trainer:7070 --token TOKEN --fetch result"}}
 	g := bindRun(cmd, &f)
 	g.String(&fetch, "fetch", "download the finished job's files to `DIR`").DefaultText("none")

@@ -253,7 +253,7 @@ func (f *sweeper) trainAll(ctx context.Context, runs []*run, d *display) error {
 func checkFinished(jobs []*coordpb.Job) error {
 	for _, j := range jobs {
 		if j.Status != coordpb.StatusFinished {
-			return fmt.Errorf("%d of %d runs have no result; the first: %s is %s: %s",
+			return fmt.Errorf("%d of %d runs have no result; the first is %s (%s): %s",
 				len(jobs)-sweep.Count(jobs, coordpb.StatusFinished), len(jobs), j.Name, j.Status, j.Reason)
 		}
 	}
