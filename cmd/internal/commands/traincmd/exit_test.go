@@ -13,5 +13,6 @@ import (
 func TestFailedJobCanBeResumed(t *testing.T) {
 	err := withRemedy(&coordinator.FailedError{Committed: 5, Total: 9})
 	assert.ErrorContains(t, err, "pass --resume")
+	assert.ErrorContains(t, err, "another --out or --state-dir")
 	assert.True(t, fault.IsPermanent(err))
 }

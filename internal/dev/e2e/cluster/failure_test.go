@@ -93,7 +93,7 @@ func TestFailedJobStaysFailed(t *testing.T) {
 	require.Equal(t, ids.Step(2), failed.Step)
 	require.LessOrEqual(t, failed.Committed, ids.Step(1))
 
-	mustFail(t, "the coordinator", o.err, "example "+id, "lower the learning rate", "state directory")
+	mustFail(t, "the coordinator", o.err, "example "+id, "lower the learning rate")
 	for i, e := range ended {
 		mustFail(t, fmt.Sprint("worker ", i), <-e, "the job failed at step 2: ", "example "+id)
 	}
