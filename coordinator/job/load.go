@@ -72,6 +72,7 @@ func load(s Settings, started bool, trained *Trained, logger *slog.Logger) (*Job
 		l.warnIfFullRank,
 		l.resolveSpec,
 		l.specifyEvaluation,
+		l.checkContinuation,
 		l.skipUntuned,
 		l.weighEvaluations,
 		l.readExportedFiles,

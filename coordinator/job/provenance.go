@@ -9,6 +9,7 @@ import (
 	"strconv"
 
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/format"
 	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/optim"
@@ -81,4 +82,49 @@ func (l *loader) warnIfHoldoutWasTrainedOn(trained dataset.Task, metadata map[st
 		l.logger.Warn("the initial adapter was trained without this holdout, so its score is too high if the data " +
 			"includes its training rows; in that case, pass other rows as --val-data, or train without --init")
 	}
+}
+
+// checkContinuation finds jobs whose validation could not show that they are worse than their initial
+// adapter. It does nothing if the user has turned that comparison off.
+func (l *loader) checkContinuation() error {
+	s := l.settings
+	if l.started || s.Init == "" || !s.EvalFirst || s.EvalEvery < 0 {
+		return nil
+	}
+
+	// The head is fitted to this job's rows alone, so it forgets a class that has none.
+	if l.saved.Head != nil && l.Spec.FitExamples() > 0 {
+		if absent := l.absentLabels(); len(absent) > 0 {
+			return fmt.Errorf("the data lacks %s of the initial adapter, such as %q, which the new head would never "+
+				"predict; train on the earlier rows and the new ones together, or pass --eval-first=false to "+
+				"accept that", format.Count(len(absent), "label"), absent[0])
+		}
+	}
+
+	if l.Eval.Len() == 0 {
+		l.logger.Warn("no rows are held out, so the result may be worse than the initial adapter; " +
+			"pass --val-data to compare them")
+	}
+	return nil
+}
+
+// absentLabels returns the labels of a linear head that no training or validation example has.
+func (l *loader) absentLabels() (absent []string) {
+	counts := l.train.classCounts().Counts
+	for _, split := range l.Eval.Splits {
+		for _, e := range split.Eval {
+			for _, class := range split.Task.Classes(split.Template, e) {
+				if 0 <= class && int(class) < len(counts) { // A validation row may have an unknown label.
+					counts[class]++
+				}
+			}
+		}
+	}
+
+	for class, name := range l.Tasks[0].LabelNames() {
+		if counts[class] == 0 {
+			absent = append(absent, name)
+		}
+	}
+	return absent
 }

@@ -82,8 +82,8 @@ func (l Loader) Load(ctx context.Context, request Request) (*Resolved, error) {
 			return nil, err
 		}
 		if inherited := inheritLabels(&inputs.Task.Config, inputs.Initial); inherited {
-			l.logger().Info("the data has only some of the initial adapter's labels; keeping all of them",
-				"labels", len(inputs.Task.Config.Labels))
+			l.logger().Info("the data has only some of the initial adapter's labels",
+				"adapter_labels", len(inputs.Task.Config.Labels))
 		}
 	}
 

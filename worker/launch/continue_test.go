@@ -35,6 +35,14 @@ func labeledFile(t *testing.T, n int, words []string, labels ...string) string {
 // classify trains a classifier of a tiny T5, and returns the warnings too.
 func classify(t *testing.T, request resolver.Request) (*coordinator.Result, string) {
 	t.Helper()
+	res, warnings, err := tryClassify(t, request)
+	require.NoError(t, err)
+	return res, warnings
+}
+
+// tryClassify is like classify for a job that may fail.
+func tryClassify(t *testing.T, request resolver.Request) (*coordinator.Result, string, error) {
+	t.Helper()
 	request.Recipe = resolver.Standard
 	if request.Init == "" {
 		request.Model = modeltest.Dir(t)
@@ -46,8 +54,7 @@ func classify(t *testing.T, request resolver.Request) (*coordinator.Result, stri
 	var log strings.Builder
 	logger := slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	res, err := Run(t.Context(), Config{Config: coordinator.Config{Settings: s, Out: t.TempDir(), Logger: logger}})
-	require.NoError(t, err)
-	return res, log.String()
+	return res, log.String(), err
 }
 
 func TestContinuedClassifier(t *testing.T) {
@@ -66,6 +73,21 @@ func TestContinuedClassifier(t *testing.T) {
 		got, err := adapter.Read(filepath.Join(second.Out, adapter.FileName))
 		require.NoError(t, err)
 		assert.Equal(t, want.Head, got.Head)
+	})
+
+	t.Run("a class that the validation lacks too", func(t *testing.T) {
+		request := resolver.Request{Init: first.Out, Data: labeledFile(t, 20, words, "a", "b")}
+		_, _, err := tryClassify(t, request)
+		assert.ErrorContains(t, err, `lacks 1 label of the initial adapter, such as "c"`)
+
+		request.EvalFirst = new(false)
+		accepted, _ := classify(t, request)
+		assert.Equal(t, ids.Step(1), accepted.AdapterStep)
+	})
+
+	t.Run("too few rows for a holdout", func(t *testing.T) {
+		_, warnings := classify(t, resolver.Request{Init: first.Out, Data: labeledFile(t, 2, words, "a", "b", "c")})
+		assert.Contains(t, warnings, "may be worse than the initial adapter")
 	})
 
 	t.Run("a new class", func(t *testing.T) {
