@@ -103,6 +103,9 @@ func newDocument(found collection, g *grid) *document {
 		d.Intro += " Runs of one task were scored on different rows or in different metrics, so they have separate " +
 			"columns and no average."
 	}
+	if names := g.variedByTask(); len(names) > 0 {
+		d.Intro += " The tasks of a row differ in " + strings.Join(names, ", ") + "; report.html has the values."
+	}
 
 	d.Sections = append(d.Sections, section{
 		Title: "Scores", Table: g.scoresTable(), printed: true,

@@ -120,6 +120,7 @@ func TestOnlyDistinctTasksHaveAnAverage(t *testing.T) {
 		f.Request.BatchSize = 32 // A task may have other defaults.
 	})
 	assert.Contains(t, markdownOf(t, dir), "| DPT | 6K | 1 | 70.00 | 60.00 | 65.00 |")
+	assert.Contains(t, markdownOf(t, dir), "The tasks of a row differ in batch_size;")
 
 	writeJobFile(t, dir, 2, 80, func(f *outputs.JobFile) { f.EvalRowsDigest = "corrected" })
 	assert.NotContains(t, markdownOf(t, dir), "Avg.")

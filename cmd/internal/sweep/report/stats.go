@@ -83,6 +83,16 @@ type row struct {
 
 func (r *row) label() string { return r.method() + r.settings.describe(r.varied) }
 
+// varies reports whether the row's cells differ in a setting.
+func (r *row) varies(name string) bool {
+	for _, c := range r.cells {
+		if c.settings[name] != r.settings[name] {
+			return true
+		}
+	}
+	return false
+}
+
 // backbone holds the rows of one model.
 type backbone struct {
 	name, digest string
@@ -215,6 +225,23 @@ func (g *grid) distinguish(method string) (varied []string) {
 		}
 	}
 	return varied
+}
+
+// variedByTask returns the main settings in which the tasks of one row differ. A run does not record
+// whether such a value was its task's default or the user's choice, so the reader must judge that.
+func (g *grid) variedByTask() (names []string) {
+	var rows []*row
+	for _, model := range g.models {
+		rows = append(rows, model.rows...)
+	}
+
+	for _, name := range causes {
+		identifiesTask := name == "task" || name == "data"
+		if !identifiesTask && slices.ContainsFunc(rows, func(r *row) bool { return r.varies(name) }) {
+			names = append(names, name)
+		}
+	}
+	return names
 }
 
 func (g *grid) modelOf(spec job.Spec) *backbone {
