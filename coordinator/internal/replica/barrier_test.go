@@ -1,13 +1,16 @@
 package replica
 
 import (
+	"context"
 	"log/slog"
+	"runtime"
 	"testing"
 
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/dptune/dpt/coordinator/internal/entry"
 	"github.com/dptune/dpt/coordinator/internal/fsm/fsmpb"
 	"github.com/dptune/dpt/internal/testutil"
 )
@@ -32,6 +35,31 @@ func TestLateBarrierKeepsTheNewerTerm(t *testing.T) {
 	n.caughtUp.Store(newer)
 	require.NoError(t, n.Barrier())
 	assert.Equal(t, newer, n.caughtUp.Load())
+}
+
+// Followers may apply a committed entry before the leader does. A read on the leader must not show
+// an older state than they have.
+func TestReadWaitsForCommittedEntries(t *testing.T) {
+	testutil.Watchdog(t)
+	n := openLeader(t)
+	require.NoError(t, n.Barrier())
+	canceled, cancel := context.WithCancel(t.Context())
+	cancel()
+
+	n.machine.mu.Lock() // No entry can be applied.
+	before := n.raft.CommitIndex()
+	proposal := n.Propose(entry.CoordinatorJoined("a", "a:1"))
+	for n.raft.CommitIndex() == before {
+		runtime.Gosched()
+	}
+	assert.ErrorIs(t, n.ConfirmLeadership(canceled), context.Canceled, "before the entry is applied")
+
+	n.machine.mu.Unlock()
+	require.NoError(t, proposal.Wait())
+	assert.NoError(t, n.ConfirmLeadership(canceled), "after the entry is applied")
+
+	require.NoError(t, n.Barrier())
+	assert.NoError(t, n.ConfirmLeadership(canceled), "after an entry that the state machine never sees")
 }
 
 // raft drops the entries that wait for the state machine when it shuts down, and answers none of them.

@@ -52,6 +52,9 @@ type checkedLog struct {
 	truncated func(from uint64)
 	// leadsOthers reports whether this replica leads and has peers. It is valid once running is set.
 	leadsOthers func() bool
+	// lastCommand has the term and index of the last entry for the state machine that this process
+	// has stored, or is nil.
+	lastCommand atomic.Pointer[raft.Log]
 
 	mu     sync.Mutex
 	broken error // broken is the first fatal error. It is guarded by mu.
@@ -201,6 +204,9 @@ func (l *checkedLog) StoreLogs(logs []*raft.Log) error {
 		c := *entry
 		c.Extensions = entrySum(entry)
 		sealed[i] = &c
+		if entry.Type == raft.LogCommand {
+			l.lastCommand.Store(&raft.Log{Term: entry.Term, Index: entry.Index})
+		}
 	}
 	what := fmt.Sprintf("entries %d to %d", logs[0].Index, logs[len(logs)-1].Index)
 	return l.write(what, func() error { return l.store.StoreLogs(sealed) })

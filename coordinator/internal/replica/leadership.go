@@ -101,10 +101,12 @@ func (n *Node) Barrier() error {
 const maxConfirmPause = 20 * time.Millisecond
 
 // ConfirmLeadership makes a following read linearizable without writing to the log (Ongaro's
-// thesis, section 6.4). It waits until a Barrier has completed in this term and a majority has
-// acknowledged a heartbeat sent after the call. It returns ErrDeposed on a follower.
+// thesis, section 6.4). It waits until a Barrier has completed in this term, the entries committed
+// before the call are applied, and a majority has acknowledged a heartbeat sent after the call. It
+// returns ErrDeposed on a follower.
 func (n *Node) ConfirmLeadership(ctx context.Context) error {
 	term := n.Term()
+	readIndex := n.readIndex(term)
 	var sent uint64
 	if !n.Alone() && n.IsLeader() {
 		sent = n.transport.appends.Load()
@@ -114,9 +116,10 @@ func (n *Node) ConfirmLeadership(ctx context.Context) error {
 	}
 
 	for pause := time.Millisecond / 4; ; pause = min(2*pause, maxConfirmPause) {
+		applied := n.caughtUp.Load() == term && n.machine.index.Load() >= readIndex
 		// The term is checked after the acknowledgments are counted. In the other order, this replica could
 		// lose its leadership in between, and serve a state that another leader has since changed.
-		confirmed := n.caughtUp.Load() == term && n.isFollowedAfter(sent)
+		confirmed := applied && n.isFollowedAfter(sent)
 		if !n.IsLeader() || n.Term() != term {
 			return ErrDeposed
 		}
@@ -128,6 +131,17 @@ func (n *Node) ConfirmLeadership(ctx context.Context) error {
 			return err
 		}
 	}
+}
+
+// readIndex returns the index that the state machine of a term's leader must reach to include all
+// entries committed so far. raft's commit index may be too high, because the machine never sees
+// entries such as barriers.
+func (n *Node) readIndex(term uint64) uint64 {
+	last := n.log.lastCommand.Load()
+	if last == nil || last.Term != term {
+		return 0 // The term's first Barrier covers earlier terms.
+	}
+	return min(last.Index, n.raft.CommitIndex())
 }
 
 // isFollowedAfter reports whether a majority of voters has acknowledged an append with a sequence

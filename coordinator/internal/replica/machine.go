@@ -7,6 +7,7 @@ import (
 	"io"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/hashicorp/raft"
 
@@ -19,11 +20,12 @@ import (
 type machine struct {
 	self raft.ServerID
 	fail func(error) // fail stops the replica.
+	// index is the last applied index. It is written under mu.
+	index atomic.Uint64
 
 	mu       sync.RWMutex
 	fsm      *fsm.Machine
 	broken   error  // broken is the error that stopped entries from being applied.
-	index    uint64 // index is the last applied index.
 	replayed uint64 // replayed is the last index in the log at startup.
 	restored int    // restored counts the snapshots restored since startup.
 	member   bool   // member is set once any configuration includes this replica.
@@ -118,7 +120,7 @@ func (n *Node) Wake() { n.machine.wake() }
 func (n *Node) Replayed() bool {
 	n.machine.mu.RLock()
 	defer n.machine.mu.RUnlock()
-	return n.machine.index >= n.machine.replayed || n.machine.restored > 0
+	return n.machine.index.Load() >= n.machine.replayed || n.machine.restored > 0
 }
 
 // Unapplied returns the number of entries known to be committed but not yet applied.
@@ -181,7 +183,7 @@ func (m *machine) apply(l *raft.Log) error {
 	}
 
 	_, err := m.fsm.Apply(l.Data)
-	m.index = l.Index
+	m.index.Store(l.Index)
 	m.sizes.add(len(l.Data))
 	if err != nil && !errors.Is(err, fsm.ErrRejected) {
 		m.broken = fmt.Errorf("entry %d of the raft log is committed and cannot be applied here: %w", l.Index, err)
