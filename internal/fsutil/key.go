@@ -2,6 +2,7 @@ package fsutil
 
 import (
 	"bufio"
+	"bytes"
 	"errors"
 	"io"
 	"regexp"
@@ -21,7 +22,8 @@ var privateKeyHeader = regexp.MustCompile(`(?m)^-----BEGIN [A-Z ]*PRIVATE KEY---
 func RejectPrivateKey(r io.Reader) (io.Reader, error) {
 	buffered := bufio.NewReaderSize(r, keySearch)
 	start, err := buffered.Peek(keySearch)
-	if privateKeyHeader.Match(start) {
+	// The expression takes milliseconds for each file, so a plain search rules out most files first.
+	if bytes.Contains(start, []byte("PRIVATE KEY")) && privateKeyHeader.Match(start) {
 		return nil, ErrPrivateKey
 	}
 	if err != nil && !errors.Is(err, io.EOF) {
