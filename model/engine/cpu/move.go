@@ -35,8 +35,9 @@ func upload(m *tensor, src []float32) {
 			copy(unsafe.Slice((*float32)(m.at(i, 0)), m.cols), row)
 			continue
 		}
+		rounded := unsafe.Slice((*uint16)(m.at(i, 0)), m.cols)
 		for j, v := range row {
-			unsafe.Slice((*uint16)(m.at(i, 0)), m.cols)[j] = toBF16(v)
+			rounded[j] = toBF16(v)
 		}
 	}
 }

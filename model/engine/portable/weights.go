@@ -83,7 +83,12 @@ func (e *weightStore[F]) NewTable(rows, cols int, w []float32) (engine.Table, er
 func fill[F Float](m *matrix[F], src []float32) {
 	for i := range m.rows {
 		row := m.row(i)
-		for j, v := range src[i*m.cols : (i+1)*m.cols] {
+		values := src[i*m.cols : (i+1)*m.cols]
+		if same, ok := any(row).([]float32); ok {
+			copy(same, values)
+			continue
+		}
+		for j, v := range values {
 			row[j] = F(v)
 		}
 	}
