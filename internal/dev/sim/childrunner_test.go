@@ -161,6 +161,13 @@ func runPlan(t *testing.T, plan Plan, options Options) (rep *Report) {
 		options.Scratch = scratchDir()
 	}
 
+	// Simulated processes mostly wait for each other, so more threads only add the cost of waking them.
+	// Extended tests and the race detector keep the threads, for the interleavings that they allow.
+	if !testutil.IsExtended() && !raceEnabled && !replaysExactly {
+		threads := runtime.GOMAXPROCS(1)
+		defer runtime.GOMAXPROCS(threads)
+	}
+
 	options.Data = dataDir()
 	cryptotest.SetGlobalRandom(t, plan.Seed) // Job IDs come from crypto/rand.
 	synctest.Test(t, func(t *testing.T) {
@@ -304,6 +311,8 @@ func (g *childRunner) run(ctx context.Context, s seedRange, tell func(outcome) (
 
 	if replays {
 		cmd.Env = append(cmd.Env, childRuntime+"=1", "GOGC=off")
+	} else {
+		cmd.Env = append(cmd.Env, "GOGC="+os.Getenv("GOGC"))
 	}
 
 	var stderr bytes.Buffer
