@@ -158,8 +158,7 @@ func TestMemoryLimitInvariance(t *testing.T) {
 
 			l, err := b.Logits(soft(prompt), pairs)
 			require.NoError(t, err)
-			assert.Emptyf(t, cmp.Diff(logits, l, cmpopts.EquateEmpty()),
-				"%s: a limit of %d bytes changes the logits", dir, bytes)
+			assert.Equalf(t, logits, l, "%s: a limit of %d bytes changes the logits", dir, bytes)
 		}
 	}
 

@@ -27,11 +27,12 @@ func TestCostOfRounding(t *testing.T) {
 	lengths := []int{10, 32, 100}
 	ranks := []int{2, 4, 8, 16}
 
+	backbones := [2]Backbone{openEmbeddedModel(t), openEmbeddedModel(t)}
 	costs := map[promptShape]roundingCost{}
 	for _, length := range lengths {
 		for _, rank := range ranks {
 			if shape := (promptShape{length, rank}); rank < length {
-				costs[shape] = measureRounding(t, shape)
+				costs[shape] = measureRounding(t, backbones, shape)
 				t.Logf("%+v: %+v", shape, costs[shape])
 			}
 		}
@@ -55,15 +56,18 @@ func TestCostOfRounding(t *testing.T) {
 }
 
 // measureRounding trains two workers until the rounding is coarsest, and measures their next step.
-func measureRounding(t *testing.T, shape promptShape) roundingCost {
+func measureRounding(t *testing.T, backbones [2]Backbone, shape promptShape) roundingCost {
 	const step = 9
-	rounded := []*trainer{newPerLayerTrainer(t, shape, true), newPerLayerTrainer(t, shape, true)}
+	rounded := []*trainer{
+		newPerLayerTrainer(t, backbones[0], shape, true),
+		newPerLayerTrainer(t, backbones[1], shape, true),
+	}
 	trainSteps(t, rounded, 1, step-1)
 
 	before := slices.Clone(rounded[0].state.Params)
 	state, err := rounded[0].state.MarshalBinary()
 	require.NoError(t, err)
-	exact := newPerLayerTrainer(t, shape, false)
+	exact := newPerLayerTrainer(t, backbones[0], shape, false)
 	require.NoError(t, exact.restore(state, step-1))
 
 	cost := roundingCost{parameters: len(before), bytes: trainSteps(t, rounded, step, step).ReduceBytes}
@@ -87,8 +91,8 @@ func measureRounding(t *testing.T, shape promptShape) roundingCost {
 }
 
 // newPerLayerTrainer returns a trainer of the embedded T5 that uses Muon.
-func newPerLayerTrainer(t *testing.T, shape promptShape, rounds bool) *trainer {
-	tr := newSeededTrainer(t, openEmbeddedModel(t), &coordpb.TrainSpec{
+func newPerLayerTrainer(t *testing.T, b Backbone, shape promptShape, rounds bool) *trainer {
+	tr := newSeededTrainer(t, b, &coordpb.TrainSpec{
 		Adapter: fmt.Appendf(nil, `{"method": "dpt", "d_model": 192, "prompt_length": %d, "bottleneck": %d,
 			"prompt_layers": "all"}`, shape.length, shape.bottleneck),
 		Optimizer:  []byte(`{"optimizer": "muon", "lr": 0.1, "adam_beta1": 0.9, "max_grad_norm": 1}`),

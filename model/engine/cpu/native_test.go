@@ -232,8 +232,9 @@ func TestSparseRows(t *testing.T) {
 
 			for i, v := range got {
 				var want, size float64
+				column := weights[i%out*in:][:in]
 				for k, x := range some[i/out*in : (i/out+1)*in] {
-					term := float64(x) * float64(weights[i%out*in+k])
+					term := float64(x) * float64(column[k])
 					want += term
 					size += math.Abs(term)
 				}
@@ -277,9 +278,11 @@ func TestMaskedRows(t *testing.T) {
 		}
 
 		got := run(e, 0, rows)
+		var largest float64
 		for i, want := range run(struct{ engine.Engine }{e}, 0, rows) { // The wrapper hides Masker.
-			require.Lessf(t, math.Abs(got[i]-want), 1e-4, "element %d is %v, want %v", i, got[i], want)
+			largest = max(largest, math.Abs(got[i]-want))
 		}
+		require.Less(t, largest, 1e-4, "the largest difference from the unmasked matmul")
 
 		for i := range rows {
 			assert.Equalf(t, run(e, i, 1), got[i*in:][:in], "row %d depends on its neighbors", i)

@@ -3,6 +3,7 @@ package enginetest
 import (
 	"math"
 	"math/rand/v2"
+	"sync"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -14,7 +15,30 @@ import (
 // 32,128 terms, for which naive float32 summation has a relative error of 2e-6 to 4e-6. The
 // operands are exact in bfloat16, so the same bound applies to both dtypes.
 func Deep(t *testing.T, open func(threads int) engine.Engine) {
-	const in, out, rows, bound = 96, 32128, 70, 1e-6
+	const bound = 1e-6
+	s := &suite{open: open}
+	problem := deepProblem()
+	got := problem.gradients(t, s.engine(t, 2))
+	problem.solveOnce.Do(func() { problem.want = problem.gradients(t, reference(t)) })
+
+	for i, kind := range []string{"overwritten", "accumulated"} {
+		assert.LessOrEqualf(t, distance(got[i], problem.want[i]), bound,
+			"%s: the relative error of the gradient through %d outputs", kind, deepOut)
+	}
+}
+
+const deepIn, deepOut, deepRows = 96, 32128, 70
+
+// reduction holds the operands of [Deep] and the reference engine's result.
+type reduction struct {
+	weights, dy, initial []float32
+
+	solveOnce sync.Once
+	want      [2][]float64
+}
+
+// deepProblem is shared by all modes of an engine, because its reference takes longer than they do.
+var deepProblem = sync.OnceValue(func() *reduction {
 	r := rand.New(rand.NewPCG(1, 2))
 	operand := func(n int) []float32 {
 		x := make([]float32, n)
@@ -24,27 +48,23 @@ func Deep(t *testing.T, open func(threads int) engine.Engine) {
 		return x
 	}
 
-	w := operand(out * in)
-	dy := operand(rows * out)
-	wide := operand(rows * in)
-	run := func(e engine.Engine) [2][]float64 {
-		l := must(e.NewLinear(engine.LinearSpec{In: in, Weights: [][]float32{w}}))
-		ws := e.NewWorkspace()
-		dyt := upload(e, ws, engine.Wide, dy, rows, out)
-		dx := ws.Tensor(engine.Wide, rows, in)
-		acc := upload(e, ws, engine.Wide, wide, rows, in)
-		e.LinearBackward(dx, dyt, l, false)
-		e.LinearBackward(acc, dyt, l, true)
-		return [2][]float64{download(t, e, dx), download(t, e, acc)}
+	return &reduction{
+		weights: operand(deepOut * deepIn),
+		dy:      operand(deepRows * deepOut),
+		initial: operand(deepRows * deepIn),
 	}
+})
 
-	s := &suite{open: open}
-	got := run(s.engine(t, 2))
-	want := run(reference(t))
-	for i := range want {
-		assert.LessOrEqualf(t, distance(got[i], want[i]), bound,
-			"%s: the relative error of the gradient through %d outputs", []string{"overwritten", "accumulated"}[i], out)
-	}
+// gradients returns the gradient of the input, alone and added to the initial values.
+func (r *reduction) gradients(t *testing.T, e engine.Engine) [2][]float64 {
+	l := must(e.NewLinear(engine.LinearSpec{In: deepIn, Weights: [][]float32{r.weights}}))
+	ws := e.NewWorkspace()
+	dy := upload(e, ws, engine.Wide, r.dy, deepRows, deepOut)
+	dx := ws.Tensor(engine.Wide, deepRows, deepIn)
+	sum := upload(e, ws, engine.Wide, r.initial, deepRows, deepIn)
+	e.LinearBackward(dx, dy, l, false)
+	e.LinearBackward(sum, dy, l, true)
+	return [2][]float64{download(t, e, dx), download(t, e, sum)}
 }
 
 // distance is the norm of got − want relative to want's.
