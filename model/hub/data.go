@@ -135,10 +135,15 @@ func (c *Client) fetchData(ctx context.Context, d dataDir, choose subsetChoice) 
 			return nil, err
 		}
 
+		saved := make([]string, len(shards))
 		for i, p := range shards {
-			if err := c.saveFile(ctx, r, commit, p, d, names[i]); err != nil {
+			saved[i], err = c.saveFile(ctx, r, commit, p, d, names[i])
+			if err != nil {
 				return nil, err
 			}
+		}
+		if err := d.publish(saved, names); err != nil {
+			return nil, err
 		}
 		if err := d.record(subset, names, all); err != nil {
 			return nil, err
@@ -164,23 +169,23 @@ func shardsOf(parts []part, subset string) []part {
 	return slices.Concat(others, training)
 }
 
-// saveFile downloads one shard of a split.
-func (c *Client) saveFile(ctx context.Context, r Repo, commit string, p part, d dataDir, name string) error {
+// saveFile downloads one shard of a split, and returns its path for [dataDir.publish].
+func (c *Client) saveFile(ctx context.Context, r Repo, commit string, p part, d dataDir, name string) (string, error) {
 	at := c.fileURL(r, commit, p.file)
 	f, err := c.describe(ctx, r, at)
 	if err != nil {
-		return err
+		return "", err
 	}
 	if err := d.checkOwner(name, f.File); err != nil {
-		return err
+		return "", err
 	}
 
-	path := filepath.Join(d.path, name)
+	path := d.downloadPath(name, f.File)
 	if err := os.MkdirAll(filepath.Dir(path), 0o777); err != nil {
-		return err
+		return "", err
 	}
 
-	return download.Fetch(ctx, path, f.File, c.source(r, at), download.Options{
+	return path, download.Fetch(ctx, path, f.File, c.source(r, at), download.Options{
 		Logger: c.Logger,
 		Pause:  c.Pause,
 		Progress: func(written int64) {

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -50,6 +51,35 @@ func (d dataDir) readManifest() (m manifest) {
 		return manifest{} // The files will be verified or downloaded again.
 	}
 	return m
+}
+
+// downloadPath returns the path to which the hub's current version of a file is downloaded. Outside the
+// cache, which is never updated, a new file stays hidden until its subset is complete. An interrupted
+// update would otherwise leave the training split of one revision beside the validation split of another.
+func (d dataDir) downloadPath(name string, current download.File) string {
+	path := filepath.Join(d.path, name)
+	if d.isCache {
+		return path
+	}
+	if isCurrent, _ := current.Is(path); isCurrent {
+		return path
+	}
+	return filepath.Join(filepath.Dir(path), "."+filepath.Base(path)+".pending")
+}
+
+// publish gives the downloaded files of a subset their names.
+func (d dataDir) publish(downloaded, names []string) error {
+	for i, name := range names {
+		path := filepath.Join(d.path, name)
+		if downloaded[i] == path {
+			continue
+		}
+		// A missing file has been published by a concurrent download.
+		if err := os.Rename(downloaded[i], path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	return nil
 }
 
 // record notes that the named files are the whole subset, and that the dataset has all those subsets.

@@ -2,6 +2,7 @@ package hub
 
 import (
 	"net/http"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -119,4 +120,29 @@ func TestDownloadsOfTwoDatasetsNeverMix(t *testing.T) {
 	testutil.RemoveFile(t, dir, validationShard)
 	require.NoError(t, get(withoutValidation))
 	assert.Equal(t, "new", string(testutil.ReadFile(t, dir, trainShard)))
+}
+
+func TestInterruptedUpdateKeepsTheEarlierRevision(t *testing.T) {
+	dir := t.TempDir()
+	revision := func(text string) *hubtest.Hub {
+		return hubtest.New(t, map[string][]byte{trainShard: []byte(text), validationShard: []byte(text)})
+	}
+	get := func(h *hubtest.Hub, want string) {
+		t.Helper()
+		_, err := clientOf(t, h).Data(t.Context(), dataRepo, dir, nil)
+		require.NoError(t, err)
+		assert.Equal(t, want, string(testutil.ReadFile(t, dir, trainShard)))
+		assert.Equal(t, want, string(testutil.ReadFile(t, dir, validationShard)))
+	}
+	get(revision("old"), "old")
+
+	interrupted := revision("new")
+	interrupted.Fault = forbid(trainShard)
+	get(interrupted, "old")
+	get(revision("old"), "old")
+
+	get(revision("new"), "new")
+	entries, err := os.ReadDir(dir)
+	require.NoError(t, err)
+	assert.Len(t, entries, 3, "the two shards and the manifest")
 }
