@@ -46,11 +46,12 @@ func run(dir, cache string) error {
 	images := filepath.Join(dir, "kernels", "images")
 	ptx := map[string][]byte{}
 	for _, name := range []string{kernels.PTX, kernels.TuringPTX} {
-		ptx[name], err = c.compile(program(kernels.Files()...), sources(), name)
+		path := filepath.Join(images, name+".gz")
+		ptx[name], err = compileImage(c, name, path)
 		if err != nil {
 			return fmt.Errorf("%s: %w", name, err)
 		}
-		if err := write(filepath.Join(images, name+".gz"), ptx[name]); err != nil {
+		if err := write(path, ptx[name]); err != nil {
 			return err
 		}
 	}
@@ -59,6 +60,26 @@ func run(dir, cache string) error {
 		return err
 	}
 	return os.WriteFile(filepath.Join(images, "sources.sha256"), []byte(kernels.SourcesDigest()+"\n"), 0o666)
+}
+
+// compileImage returns the named PTX image, whose previous version is at path.
+//
+// NVRTC does not always vectorize the same loads, so unchanged sources get several attempts to reproduce
+// that version. A different image would replace the tested one for no reason.
+func compileImage(c *compiler, name, path string) ([]byte, error) {
+	const attempts = 5
+	sourcesChanged := kernels.Digest() != kernels.SourcesDigest()
+
+	for attempt := 1; ; attempt++ {
+		ptx, err := c.compile(program(kernels.Files()...), sources(), name)
+		if err != nil {
+			return nil, err
+		}
+		if sourcesChanged || upToDate(path, ptx) || attempt == attempts {
+			return ptx, nil
+		}
+		fmt.Fprintf(os.Stderr, "compile: %s differs although its sources are unchanged; compiling it again\n", name)
+	}
 }
 
 // compileTestKernels compiles faulty.cu in dir. Its PTX ends with the digest of that file.
