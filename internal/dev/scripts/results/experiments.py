@@ -388,13 +388,22 @@ PER_LAYER_RUNS = {
 }
 
 
+def per_layer_flags(task, seed):
+    length, _ = PER_LAYER_RUNS[task]
+    return f"--model google-t5/t5-small --prompt-layers all --seed {seed} --task {task} {length}".strip()
+
+
 def per_layer(run):
     """Runs T5-Small on SuperGLUE with --prompt-layers all. Each task has a list with one result per seed."""
-    def run_with(task, length, seed):
-        flags = f"--model google-t5/t5-small --prompt-layers all --seed {seed} --task {task} {length}"
-        return run("superglue", flags.strip())
+    return {task: [run("superglue", per_layer_flags(task, seed)) for seed in seeds]
+            for task, (_, seeds) in PER_LAYER_RUNS.items()}
 
-    return {task: [run_with(task, length, seed) for seed in seeds] for task, (length, seeds) in PER_LAYER_RUNS.items()}
+
+def per_layer_traffic(run):
+    """Measures the bytes per step of both kinds of prompt on WiC."""
+    flags = "--model google-t5/t5-small --task wic --eval-every -1"
+    return {layers: run("superglue", f"{flags} --prompt-layers {layers}", only_traffic=True)
+            for layers in ("input", "all")}
 
 
 def base(run):
@@ -431,8 +440,8 @@ def capacity(run):
 
 
 EXPERIMENTS = {f.__name__: f for f in (
-    shapes, traffic, methods, baselines, rounding, classifier, small, per_layer_rates, per_layer, base, budget,
-    capacity, large)}
+    shapes, traffic, methods, baselines, rounding, classifier, small, per_layer_rates, per_layer,
+    per_layer_traffic, base, budget, capacity, large)}
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(usage=__doc__)

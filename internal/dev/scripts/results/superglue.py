@@ -27,6 +27,8 @@ PAPER = {
     "pt": [63.14, 59.29, 66.78, 74.99, 58.33, 64.89, 59.92],
     "dpt": [63.78, 64.31, 71.74, 79.16, 58.00, 64.89, 70.51],
 }
+# These are the steps of the paper's 100 epochs, with batches of 16.
+PAPER_STEPS = [1_700, 34_000, 59_000, 1_600, 2_500, 170_300, 15_600]
 PAPER_BASE = {"wsc": 67.30, "copa": 56.66, "cb": 78.56}
 PAPER_LARGE = {"wsc": 79.16, "copa": 62.33, "cb": 88.09}
 
@@ -103,31 +105,73 @@ def cells(values):
 
 
 def task_row(name, values):
-    return [name, *cells([*values, mean(values)])]
+    without_cb = [value for task, value in zip(TASKS, values) if task != "cb"]
+    return [name, *cells([*values, mean(values), mean(without_cb)])]
+
+
+def standard_runs():
+    """Returns the runs of the standard recipe on T5-Small by method and task, with one for each seed."""
+    return {
+        "DPT": {task: [run] for task, run in defaults(experiments.small).items()},
+        "Per-layer DPT": experiments.per_layer(experiments.lookup),
+    }
+
+
+def task_means(runs, value):
+    """Returns the mean of a value over the seeds, for each task."""
+    return [mean(map(value, runs[task])) for task in TASKS]
 
 
 def scores():
-    """Shows the default recipe on T5-Small."""
-    by_task = defaults(experiments.small)
-    runs = [by_task[task] for task in TASKS]
-    return ["T5-Small", *TASKS.values(), "Mean"], [
-        task_row("Majority class", list(map(majority, runs))),
-        task_row("Untuned model", list(map(untuned, runs))),
+    """Shows the standard recipe on T5-Small."""
+    methods = standard_runs()
+    return ["T5-Small", *TASKS.values(), "Mean", "Without CB"], [
+        task_row("Majority class", task_means(methods["DPT"], majority)),
+        task_row("Untuned model", task_means(methods["DPT"], untuned)),
         task_row("Paper: prompt tuning", PAPER["pt"]),
         task_row("Paper: residual prompt tuning", PAPER["respt"]),
         task_row("Paper: DPT", PAPER["dpt"]),
         task_row("Paper: fine-tuning", PAPER["ft"]),
-        task_row("Standard recipe, best step", list(map(best, runs))),
-        task_row("Standard recipe, last step", list(map(final, runs))),
-        ["Steps", *(f"{run['steps']:,}" for run in runs), ""],
-        task_row("CPU minutes", list(map(minutes, runs))),
+        *(task_row(f"{method}, {step} step", task_means(runs, value))
+          for method, runs in methods.items() for step, value in (("best", best), ("last", final))),
+    ]
+
+
+def costs():
+    """Shows what one seed of each task in scores takes."""
+    def row(name, values):
+        return [name, *(f"{value:,.0f}" for value in [*values, sum(values)])]
+
+    methods = standard_runs()
+    return ["T5-Small", *TASKS.values(), "Total"], [
+        row("Paper: steps", PAPER_STEPS),
+        *(row(f"{method}, steps", task_means(runs, lambda run: run["steps"])) for method, runs in methods.items()),
+        *(row(f"{method}, CPU minutes", task_means(runs, minutes)) for method, runs in methods.items()),
     ]
 
 
 def headline():
     """Shows the rows of scores that the README has room for."""
     header, rows = scores()
-    return header, [row for row in rows if row[0].startswith(("Untuned", "Paper: DPT", "Standard"))]
+    return header, [row for row in rows if row[0].startswith(("Untuned", "Paper: DPT", "DPT", "Per-layer"))]
+
+
+def per_layer_seeds():
+    def listed(seeds, value):
+        return ", ".join(cells(map(value, seeds)))
+
+    return ["Task", "Best steps", "Last steps"], [
+        [TASKS[task], listed(seeds, best), listed(seeds, final)]
+        for task, seeds in experiments.per_layer(experiments.lookup).items() if len(seeds) > 1]
+
+
+def per_layer_traffic():
+    def kilobytes(size):
+        return f"{size / 1000:,.0f}"
+
+    return ["`--prompt-layers`", "Parameters", "Gradients, KB per step", "State, KB per step"], [
+        [f"`{layers}`", f"{run['parameters']:,}", kilobytes(run["sent_bytes"]), kilobytes(run["upload_bytes"])]
+        for layers, run in experiments.per_layer_traffic(experiments.lookup).items()]
 
 
 def per_layer_rates():
@@ -297,8 +341,8 @@ def plot():
 
 
 def render():
-    for table in (scores, headline, per_layer_rates, paper_recipe, selection, few_shot, few_shot_search,
-                  wsc, base, large, runs, held_out):
+    for table in (scores, costs, headline, per_layer_seeds, per_layer_traffic, per_layer_rates,
+                  paper_recipe, selection, few_shot, few_shot_search, wsc, base, large, runs, held_out):
         sections.write_table(table.__name__, *table())
     plot()
 
