@@ -361,8 +361,8 @@ def superglue(run, size, tasks):
 
 
 def small(run):
-    """Runs T5-Small on SuperGLUE. The default would take many CPU hours on BoolQ and MultiRC."""
-    return superglue(run, "small", ["wsc", "copa", "cb", "rte", "wic", "boolq --steps 300", "multirc --steps 100"])
+    """Runs T5-Small on SuperGLUE. The default takes CPU hours on MultiRC, and on BoolQ, which has its own run."""
+    return superglue(run, "small", ["wsc", "copa", "cb", "rte", "wic", "multirc --steps 100"])
 
 
 def per_layer_rates(run):

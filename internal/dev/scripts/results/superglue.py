@@ -4,7 +4,7 @@
     superglue.py collect RUN OUT FLAGS...  Summarize a run directory. run_superglue.sh calls this.
 
 A result is named SYSTEM-TASK-SEED.json. docs/results/superglue/README.md lists the systems. The
-runs of the default recipe are those of experiments.py.
+runs of the default recipe are those of experiments.py, except for the whole job on BoolQ.
 """
 
 import json
@@ -109,10 +109,20 @@ def task_row(name, values):
     return [name, *cells([*values, mean(values), mean(without_cb)])]
 
 
+def boolq_run():
+    """Returns the default job on BoolQ, which ran on a cluster instead of in experiments.py."""
+    return json.loads((RESULTS / "default-boolq-42.json").read_text())
+
+
+def input_prompt_runs():
+    """Returns the runs of the standard recipe's input prompt on T5-Small by task."""
+    return {**defaults(experiments.small), "boolq": boolq_run()}
+
+
 def standard_runs():
     """Returns the runs of the standard recipe on T5-Small by method and task, with one for each seed."""
     return {
-        "DPT": {task: [run] for task, run in defaults(experiments.small).items()},
+        "DPT": {task: [run] for task, run in input_prompt_runs().items()},
         "Per-layer DPT": experiments.per_layer(experiments.lookup),
     }
 
@@ -154,6 +164,15 @@ def headline():
     """Shows the rows of scores that the README has room for."""
     header, rows = scores()
     return header, [row for row in rows if row[0].startswith(("Untuned", "Paper: DPT", "DPT", "Per-layer"))]
+
+
+def boolq_curve():
+    run = boolq_run()
+    evaluations = run["evaluations"]
+    return ["Epoch", *(str(e["step"] // run["steps_per_epoch"]) for e in evaluations)], [
+        ["Accuracy", *cells(curve(run))],
+        ["Loss", *(f"{e['loss']:.3f}" for e in evaluations)],
+    ]
 
 
 def per_layer_seeds():
@@ -303,7 +322,7 @@ def plot():
     plt.rcParams.update({"svg.fonttype": "none", "svg.hashsalt": "dpt", "font.size": 9})
     published = dict(zip(TASKS, PAPER["dpt"]))
     panels = [(f"{TASKS[task]}, default", [run], published[task], [])
-              for task, run in defaults(experiments.small).items()]
+              for task, run in input_prompt_runs().items()]
     panels += [
         (f"{title}, {name}", results, paper[task], load(f"dropout/{system}-{task}-*"))
         for system, name, paper in (
@@ -341,7 +360,7 @@ def plot():
 
 
 def render():
-    for table in (scores, costs, headline, per_layer_seeds, per_layer_traffic, per_layer_rates,
+    for table in (scores, costs, headline, boolq_curve, per_layer_seeds, per_layer_traffic, per_layer_rates,
                   paper_recipe, selection, few_shot, few_shot_search, wsc, base, large, runs, held_out):
         sections.write_table(table.__name__, *table())
     plot()
