@@ -13,7 +13,7 @@
 //	svd    P = U·ReLU(Σ)·V with diagonal Σ: the rank probe, section 2
 //
 // To add a method, define a [Method] in a new file and list it in [Methods]. Commands, sweeps and
-// reports discover it through [Methods] and [Lookup].
+// reports discover it through [Methods] and [Lookup]. CONTRIBUTING.md has an example.
 //
 // Results are bitwise identical on every platform and for any number of threads.
 package prompt

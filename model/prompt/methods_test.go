@@ -14,17 +14,35 @@ import (
 	"github.com/dptune/dpt/model/internal/linalg"
 )
 
-// others are configurations of the methods other than dpt, at shapes at which
-// layouts and gorgonia's special cases differ.
-var others = []Config{
-	{Method: "pt", Dim: 1, Length: 1}, {Method: "pt", Dim: 5, Length: 1}, {Method: "pt", Dim: 1, Length: 4},
-	{Method: "pt", Dim: 7, Length: 3},
-	{Method: "respt", Dim: 2, Length: 1, Bottleneck: 1}, {Method: "respt", Dim: 5, Length: 3, Bottleneck: 2},
-	{Method: "respt", Dim: 3, Length: 6, Bottleneck: 9},
-	{Method: "respt", Dim: 6, Length: 1, Bottleneck: 4}, {Method: "respt", Dim: 64, Length: 10, Bottleneck: 30},
-	{Method: "svd", Dim: 1, Length: 1, Bottleneck: 1}, {Method: "svd", Dim: 5, Length: 3, Bottleneck: 3},
-	{Method: "svd", Dim: 3, Length: 6, Bottleneck: 3},
-	{Method: "svd", Dim: 6, Length: 4, Bottleneck: 2}, {Method: "svd", Dim: 4, Length: 4, Bottleneck: 1},
+// shapes are sizes at which layouts and gorgonia's special cases differ.
+var shapes = []struct{ dim, length, bottleneck int }{
+	{1, 1, 1}, {2, 1, 1}, {5, 1, 1}, {1, 4, 1}, {4, 4, 1}, {5, 3, 2}, {5, 3, 3}, {7, 3, 2}, {6, 1, 4}, {6, 4, 2},
+	{3, 6, 3}, {3, 6, 9}, {64, 10, 30},
+}
+
+// sized returns a method's config of the given size. It omits the bottleneck if the method has none.
+func sized(m *Method, dim, length, bottleneck int) Config {
+	if m.Bottleneck == nil {
+		bottleneck = 0
+	}
+	return Config{Method: m.Name, Dim: dim, Length: length, Bottleneck: bottleneck}
+}
+
+// allConfigs returns every registered method in each of the shapes that it accepts.
+func allConfigs(t *testing.T) []Config {
+	t.Helper()
+	var all []Config
+	for _, m := range Methods {
+		var valid []Config
+		for _, shape := range shapes {
+			if cfg := sized(m, shape.dim, shape.length, shape.bottleneck); cfg.Validate() == nil {
+				valid = append(valid, cfg)
+			}
+		}
+		require.NotEmptyf(t, valid, "method %s accepts none of the shapes; add one for it", m.Name)
+		all = append(all, valid...)
+	}
+	return all
 }
 
 // named returns the parts of params by name, in float64.
@@ -36,48 +54,6 @@ func named(cfg Config, params []float32) map[string][]float64 {
 		}
 	}
 	return out
-}
-
-// byHand computes element j of virtual token i from the papers' definitions.
-func byHand(cfg Config, p map[string][]float64, i, j int) float64 {
-	e := cfg.Dim
-	c := cfg.Length
-	b := cfg.Bottleneck
-	switch cfg.Method {
-	case "pt":
-		return p["prompt"][i*e+j]
-	case "svd":
-		var sum float64
-		for k := range b {
-			sum += p["U"][j*b+k] * max(0, p["Sigma"][k]) * p["V"][k*c+i]
-		}
-		return sum
-	}
-
-	x := p["embeddings"][i*e : (i+1)*e]
-	hidden := make([]float64, b)
-	for k := range b {
-		hidden[k] = p["mlp.down.bias"][k]
-		for l := range e {
-			hidden[k] += p["mlp.down.weight"][k*e+l] * x[l]
-		}
-		hidden[k] = max(0, hidden[k])
-	}
-
-	y := make([]float64, e)
-	var mean, variance float64
-	for l := range e {
-		y[l] = p["mlp.up.bias"][l]
-		for k := range b {
-			y[l] += p["mlp.up.weight"][l*b+k] * hidden[k]
-		}
-		mean += y[l] / float64(e)
-	}
-
-	for l := range e {
-		variance += (y[l] - mean) * (y[l] - mean) / float64(e)
-	}
-	return x[j] + (y[j]-mean)/math.Sqrt(variance+1e-5)*p["mlp.norm.weight"][j] + p["mlp.norm.bias"][j]
 }
 
 // scrambled are parameters of which none is 0 or 1 and about half of Σ is negative.
@@ -104,14 +80,15 @@ func scrambled(cfg Config) []float32 {
 }
 
 func TestMethodsEmbeddings(t *testing.T) {
-	for _, cfg := range others {
+	for _, cfg := range allConfigs(t) {
+		define := definitionOf(t, cfg.Method)
 		params := scrambled(cfg)
 		got, err := newGraph(t, cfg).Embeddings(params)
 		require.NoErrorf(t, err, "%+v", cfg)
 		p := named(cfg, params)
 		for i := range cfg.Length {
 			for j := range cfg.Dim {
-				want := byHand(cfg, p, i, j)
+				want := define(cfg, p, i, j)
 				require.LessOrEqualf(t, math.Abs(float64(got[i*cfg.Dim+j])-want), 2e-6*(1+math.Abs(want)),
 					"%+v: token %d, dimension %d is %v, want %v", cfg, i, j, got[i*cfg.Dim+j], want)
 			}
@@ -122,7 +99,8 @@ func TestMethodsEmbeddings(t *testing.T) {
 // TestMethodsGradientByDifferences checks every tensor's gradient against central
 // differences of the same function in float64, in which the step can be small.
 func TestMethodsGradientByDifferences(t *testing.T) {
-	for _, cfg := range others {
+	for _, cfg := range allConfigs(t) {
+		define := definitionOf(t, cfg.Method)
 		params := scrambled(cfg)
 		_, grad, err := newGraph(t, cfg).gradient(params, bumpy)
 		require.NoErrorf(t, err, "%+v", cfg)
@@ -131,7 +109,7 @@ func TestMethodsGradientByDifferences(t *testing.T) {
 		loss := func() float64 {
 			var sum float64
 			for i := range cfg.Length * cfg.Dim {
-				x := byHand(cfg, p, i/cfg.Dim, i%cfg.Dim)
+				x := define(cfg, p, i/cfg.Dim, i%cfg.Dim)
 				sum += (1+float64(i%11)/3)*math.Sin(x) + x*x/2
 			}
 			return sum
@@ -185,10 +163,8 @@ func TestProbeHasNoGradientBelowZero(t *testing.T) {
 }
 
 func TestMethodsDeterminism(t *testing.T) {
-	for _, cfg := range []Config{
-		{Method: "pt", Dim: 64, Length: 20}, {Method: "respt", Dim: 64, Length: 20, Bottleneck: 40},
-		{Method: "svd", Dim: 64, Length: 20, Bottleneck: 20},
-	} {
+	for _, m := range Methods {
+		cfg := sized(m, 64, 20, DefaultBottleneck(m.Name, 64, 20))
 		params := initial(cfg, 5, 0.3)
 		first := newGraph(t, cfg)
 		_, want, err := first.gradient(params, bumpy)
@@ -199,6 +175,18 @@ func TestMethodsDeterminism(t *testing.T) {
 			_, got, err := g.gradient(params, bumpy)
 			require.NoErrorf(t, err, "%+v", cfg)
 			assert.Equalf(t, want, got, "%+v: the gradient differs", cfg)
+		}
+	}
+}
+
+// The order of gorgonia.Mul's sums depends on memory alignment. Workers would disagree only now and
+// then, so comparing results would not reliably find it.
+func TestMethodsAvoidBLAS(t *testing.T) {
+	for _, m := range Methods {
+		graph := newGraph(t, sized(m, 64, 20, DefaultBottleneck(m.Name, 64, 20)))
+		for _, node := range slices.Concat(graph.embed.order, graph.backward.order) {
+			require.NotEqualf(t, "gorgonia.linAlgBinOp", fmt.Sprintf("%T", node.Op()),
+				"method %s uses gorgonia.Mul; use builder.mul instead", m.Name)
 		}
 	}
 }
@@ -263,17 +251,17 @@ func TestMethodsRefuse(t *testing.T) {
 }
 
 func TestDetect(t *testing.T) {
-	for _, cfg := range slices.Concat(sizes, others) {
-		shapes := map[string][]int{}
+	for _, cfg := range slices.Concat(sizes, allConfigs(t)) {
+		tensors := map[string][]int{}
 		for _, part := range cfg.Tensors() {
-			shapes[part.Name] = part.Shape
+			tensors[part.Name] = part.Shape
 		}
-		got, ok := Detect("", cfg.Dim, cfg.Length, shapes)
+		got, ok := Detect("", cfg.Dim, cfg.Length, tensors)
 		assert.Truef(t, ok, "(%v)", ok)
 		assert.Equal(t, cfg, got)
 
-		shapes["more"] = []int{1}
-		got, ok = Detect("", cfg.Dim, cfg.Length, shapes)
+		tensors["more"] = []int{1}
+		got, ok = Detect("", cfg.Dim, cfg.Length, tensors)
 		assert.Falsef(t, ok, "%+v with one tensor more is detected as %+v", cfg, got)
 	}
 
