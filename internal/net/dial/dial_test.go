@@ -3,7 +3,6 @@ package dial
 import (
 	"context"
 	"errors"
-	"io/fs"
 	"net"
 	"os"
 	"path/filepath"
@@ -19,6 +18,8 @@ import (
 	"google.golang.org/grpc/health"
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
+
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // TestMain sets unreachable proxies before any test runs, because the variables are read only once.
@@ -186,39 +187,21 @@ func TestLocalIP(t *testing.T) {
 // proxy, or verify an address in place of its name.
 func TestNothingElseDials(t *testing.T) {
 	root := filepath.Join("..", "..", "..")
-	err := filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
-		if err != nil {
-			return err
-		}
+	sources := testutil.ProjectFiles(t, root, ".go")
+	require.Contains(t, sources, "worker/worker.go")
 
-		// Other suites write to these directories at the same time, and copy the sources into bin.
-		if entry.IsDir() && (path == filepath.Join(root, "bin") || path == filepath.Join(root, "runs")) {
-			return fs.SkipDir
+	for _, name := range sources {
+		if strings.HasPrefix(name, "internal/net/dial/") || strings.HasSuffix(name, "_test.go") {
+			continue
 		}
-
-		here := filepath.ToSlash(path)
-		if entry.IsDir() && (strings.HasPrefix(entry.Name(), ".git") || strings.HasSuffix(here, "internal/net/dial")) {
-			return fs.SkipDir
-		}
-		if entry.IsDir() || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
-			return nil
-		}
-
-		text, err := os.ReadFile(path)
-		if err != nil {
-			return err
-		}
-
+		text := string(testutil.ReadFile(t, root, name))
 		for _, call := range []string{
 			"grpc.NewClient(", "grpc.Dial(", "grpc.DialContext(", "net.Dial", "tls.Dial", "http.Get(",
 			"http.DefaultClient", "http.Client{",
 		} {
-			assert.NotContainsf(t, string(text), call, "%s, want the connection made by internal/net/dial", here)
+			assert.NotContainsf(t, text, call, "%s, want the connection made by internal/net/dial", name)
 		}
-
-		return nil
-	})
-	require.NoError(t, err)
+	}
 }
 
 func unavailable(message string) error { return status.Error(codes.Unavailable, message) }
