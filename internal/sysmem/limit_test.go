@@ -11,7 +11,7 @@ func TestCheck(t *testing.T) {
 	assert.NoError(t, Check(minLimit), "the guaranteed minimum was rejected")
 	assert.Error(t, Check(-1), "an overflowed size was accepted")
 
-	if runtime.GOOS == "linux" {
+	if runtime.GOOS == "linux" || runtime.GOOS == "darwin" {
 		assert.Error(t, Check(1<<60), "an exbibyte was accepted")
 	}
 }

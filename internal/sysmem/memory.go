@@ -28,7 +28,7 @@ func Check(need int64) error {
 func Limit() int64 { return max(Available(), minLimit) }
 
 // Available returns the bytes that this process can still allocate under the system, cgroup and
-// address space limits, or math.MaxInt64 if none is known.
+// address space limits, or math.MaxInt64 if none is known. On macOS, it is the physical memory.
 func Available() int64 {
 	free := int64(math.MaxInt64)
 	for _, limit := range limits() {

@@ -2,9 +2,6 @@
 
 package sysmem
 
-// limits is not implemented on this platform.
-func limits() []int64 { return nil }
-
 // cgroups exist only on Linux.
 func cgroups() []cgroup { return nil }
 

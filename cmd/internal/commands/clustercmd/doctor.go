@@ -83,7 +83,7 @@ func Doctor() *cli.Command {
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		all := []finding{{
 			machine: "this machine",
-			detail: fmt.Sprintf("dpt %s, engines %s, %s, %s of memory free",
+			detail: fmt.Sprintf("dpt %s, engines %s, %s, %s of usable memory",
 				cli.Version(), strings.Join(model.Engines(), ", "),
 				format.Count(runtime.NumCPU(), "CPU"), format.Bytes(sysmem.Available())),
 		}}
