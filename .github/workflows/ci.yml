@@ -17,7 +17,7 @@ jobs:
   fast:
     uses: ./.github/workflows/suites.yml
     with:
-      suites: '["test demo manifests", "lint"]'
+      suites: '["readme-test manifests", "lint"]'
 
   changes:
     runs-on: ubuntu-latest

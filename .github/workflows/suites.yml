@@ -9,7 +9,7 @@ on:
         description: A JSON list of the Makefile's suites, and "macos". The default is all of them.
         type: string
         default: >-
-          ["test demo manifests", "lint", "extended", "race", "sim-test", "gpu-test", "cross-test",
+          ["readme-test manifests", "lint", "extended", "race", "sim-test", "gpu-test", "cross-test",
           "darwin-vet", "browser-test", "python-test", "k8s-test", "macos"]
 
 permissions:
@@ -25,7 +25,7 @@ jobs:
       matrix:
         suite: ${{ fromJSON(inputs.suites) }}
     env:
-      READS_DATA: ${{ contains(fromJSON('["test demo manifests", "extended", "python-test"]'), matrix.suite) }}
+      READS_DATA: ${{ contains(fromJSON('["readme-test manifests", "extended", "python-test"]'), matrix.suite) }}
     steps:
       - uses: actions/checkout@v5
         with:
@@ -65,7 +65,12 @@ jobs:
 
       - if: runner.os == 'Linux'
         uses: mamba-org/setup-micromamba@v2
-      - if: runner.os == 'Linux'
+      # In a user namespace, root could not read the runner's files, so this suite runs without sudo.
+      - if: matrix.suite == 'readme-test manifests'
+        run: |
+          sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+          .ci/run readme-test manifests
+      - if: runner.os == 'Linux' && matrix.suite != 'readme-test manifests'
         env:
           SUITE: ${{ matrix.suite }}
           # With this variable set, a test fails if it cannot create namespaces.

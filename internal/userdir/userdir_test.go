@@ -10,6 +10,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // temporary gives the test its own temporary directory, and returns the fallback for "models".
@@ -92,7 +94,7 @@ func TestReadOnlyCacheIsNotUsed(t *testing.T) {
 
 func TestAnotherUsersFallbackIsRefused(t *testing.T) {
 	if os.Geteuid() != 0 {
-		t.Skip("only root can create another user's directory")
+		testutil.LacksRoot(t, "only root can create another user's directory")
 	}
 	fallback := temporary(t)
 	require.NoError(t, os.Mkdir(fallback, 0o777))

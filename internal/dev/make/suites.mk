@@ -9,14 +9,9 @@ test-data: ## Download the public data sets of the tests to bin/test-data.
 # Most suites leave a core idle, so two lanes run at once. Most tests of clusters in real time share
 # one lane. The other's suites that wait or use one core come early, while the first lane can use the
 # rest. It ends with those that use all cores, so that none is idle if the first lane has finished.
-cluster_suites := test demo extended race browser-test
+cluster_suites := readme-test extended race browser-test
 SUITES := $(cluster_suites) lint k8s-test cross-test python-test manifests gpu-test sim-test
 selected_suites = $(filter-out $(SKIP),$(SUITES))
-
-# extended also runs the quick tests of its packages, so test need not.
-ifneq ($(filter extended,$(selected_suites)),)
-test-all: export LEFT_TO_EXTENDED = $(patsubst .%,%,$(shell $(extended_packages)))
-endif
 
 .PHONY: test-all
 test-all: ## Run every test suite except those in SKIP, two at a time, and report their times.
@@ -24,14 +19,19 @@ test-all: ## Run every test suite except those in SKIP, two at a time, and repor
 	  '$(filter-out $(cluster_suites),$(selected_suites))'
 	@$(if $(SKIP),echo 'Skipped suites: $(SKIP)')
 
+.PHONY: readme-test
+readme-test: ## Run "make demo" and "make test" without root on an unusual machine. Needs Linux's user namespaces.
+	$(GO) mod download
+	.ci/odd-host make demo test
+
 # Tests have a temporary home. These suites download real checkpoints, and keep them here instead.
 extended race gpu-test python-test: export HF_HOME ?= $(CURDIR)/bin/huggingface
 
 # The extended tests of these protocol packages run under the race detector, those of the simulation
 # in sim-test, and those of the CUDA engine in gpu-test.
 protocol := /(allreduce|coordinator/internal/replica|internal/dev/e2e/cluster)$$
-# The other packages have no test that DPT_TEST_ALL changes.
-has_extended = grep -rlE --exclude-dir=bin --include='*_test.go' 'testutil\.(Is)?Extended\(' . | \
+# The other packages have no test that DPT_TEST_ALL changes, and none that readme-test skips for lack of root.
+has_extended = grep -rlE --exclude-dir=bin --include='*_test.go' 'testutil\.((Is)?Extended|LacksRoot)\(' . | \
   xargs -n 1 dirname | sort -u
 extended_packages = $(has_extended) | grep -vE '$(protocol)|/internal/dev/sim|/model/engine/cuda'
 

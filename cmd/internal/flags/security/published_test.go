@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator/auth"
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 func TestPublishedCredentialsApplyOnlyToTheirHosts(t *testing.T) {
@@ -32,7 +33,7 @@ func TestPublishedCredentialsApplyOnlyToTheirHosts(t *testing.T) {
 
 func TestAnotherUsersConfigDirectoryIsNotUsed(t *testing.T) {
 	if os.Geteuid() != 0 {
-		t.Skip("only root can create another user's directory")
+		testutil.LacksRoot(t, "only root can create another user's directory")
 	}
 	t.Setenv("DPT_TLS_DIR", "")
 	t.Setenv("XDG_CONFIG_HOME", "")
