@@ -65,6 +65,8 @@ func TestGPUCheckPasses(t *testing.T) {
 	assert.Contains(t, run.verdict, "Not run: sanitizer")
 	assert.Contains(t, run.verdict, "Not run: pytorch")
 	assert.Equal(t, 2, strings.Count(run.verdict, "Not run"))
+	assert.Contains(t, run.verdict, "doctor in f32: cuBLASLt was used for all weights")
+	assert.Contains(t, run.verdict, "job in bf16: cuBLASLt was used for all weights")
 
 	// The suite runs these tests only in the bundle.
 	for name := range strings.SplitSeq(os.Getenv("DPT_TEST_BUNDLED"), "|") {
@@ -80,6 +82,25 @@ func TestGPUCheckContinuesAfterAFault(t *testing.T) {
 	assert.Contains(t, run.report, "CrossEntropyForward differs from the CPU")
 	assert.Contains(t, run.report, "Benchmarks in f32: passed")
 	assert.Contains(t, run.verdict, "FAILED: doctor")
+}
+
+// The engine avoids a wrong cuBLASLt, so every comparison of the doctor passes.
+func TestGPUCheckReportsWrongCublas(t *testing.T) {
+	t.Setenv(emulated.MatmulFault, "zero backward")
+	run := runBundle(t, "75", "--only", "doctor")
+	assert.Equal(t, 1, run.exitCode)
+	assert.Contains(t, run.verdict, "FAILED: doctor: cuBLASLt's results in f32")
+	assert.Contains(t, run.verdict, "cuBLASLt was replaced by slower kernels")
+}
+
+func TestGPUCheckDoesNotBlameTheGPUForItsSanitizer(t *testing.T) {
+	tools := t.TempDir()
+	require.NoError(t, os.WriteFile(filepath.Join(tools, "compute-sanitizer"), []byte("not a program"), 0o700))
+	t.Setenv("PATH", tools+string(filepath.ListSeparator)+os.Getenv("PATH"))
+
+	run := runBundle(t, "75", "--only", "sanitizer")
+	assert.Zero(t, run.exitCode)
+	assert.Contains(t, run.verdict, "Not run: sanitizer: compute-sanitizer does not start")
 }
 
 func TestGPUCheckFailsWithoutItsModel(t *testing.T) {
