@@ -31,6 +31,10 @@ func TestLineHandler(t *testing.T) {
 			"03:04:05 Step (loss 0.12346, left 1h2m3s, of 7)\n"},
 		{slog.LevelInfo, "generation started", []any{"generation", 2, "workers", 1, "after_step", 7},
 			"03:04:05 Training on 1 worker from step 7.\n"},
+		{slog.LevelInfo, minorProblemsMessage, []any{"truncated", 9, "unknown_tokens", 1},
+			"03:04:05 The data has 9 truncated examples and 1 example with unknown tokens.\n"},
+		{slog.LevelInfo, minorProblemsMessage, []any{"truncated", 9, "new_problem", 1},
+			"03:04:05 A few rows have a minor problem (truncated 9, new problem 1)\n"},
 		{slog.LevelInfo, "job length", []any{"steps", 7}, ""},
 		{slog.LevelWarn, "waiting for workers", []any{"remedy", "start one", "ready", 0, "want", 1},
 			"03:04:05 warning: waiting for workers (ready 0, want 1); start one\n"},
@@ -89,4 +93,5 @@ func TestEverySentenceHasItsMessage(t *testing.T) {
 	for message := range sentences {
 		assert.True(t, strings.Contains(source.String(), `"`+message+`",`), message)
 	}
+	assert.True(t, strings.Contains(source.String(), `"`+minorProblemsMessage+`",`), minorProblemsMessage)
 }

@@ -5,6 +5,8 @@ import (
 	"regexp"
 	"strings"
 
+	"github.com/dustin/go-humanize/english"
+
 	"github.com/dptune/dpt/internal/format"
 )
 
@@ -39,6 +41,9 @@ var sentences = map[string]string{
 	// A job ends.
 	"generation started to evaluate the whole split": "Evaluating the whole split on {workers:worker}.",
 
+	// A sweep proceeds.
+	"run finished": "Finished run {done} of {of} ({run}): {score} at step {best_step}.",
+
 	// A worker starts.
 	"joined the coordinator; waiting for its job to start": "Waiting for the job at {coordinator} to start.",
 	"downloading the model from the coordinator":           "Downloading the model from the coordinator into {into}.",
@@ -62,11 +67,45 @@ var sentences = map[string]string{
 	"replica joined the cluster":     "",
 }
 
-var placeholder = regexp.MustCompile(`\{[\w:]+\}`)
+// minorProblemsMessage is the record of dataset.Findings.Flush. It has a field for each problem that
+// the data has, so its sentence joins the matching minorProblems.
+const minorProblemsMessage = "a few rows have a minor problem"
+
+var minorProblems = map[string]string{
+	"also_in_training":   "{also_in_training:evaluation example} whose input is also in the training split",
+	"empty_inputs":       "{empty_inputs:example} without input text",
+	"empty_targets":      "{empty_targets:example} with an empty target",
+	"skipped_headers":    "{skipped_headers:skipped row} repeating the header",
+	"skipped_unlabeled":  "{skipped_unlabeled:skipped row} without a label",
+	"truncated":          "{truncated:truncated example}",
+	"unknown_labels":     "{unknown_labels:example} with an unknown label",
+	"unknown_tokens":     "{unknown_tokens:example} with unknown tokens",
+	"unwritable_targets": "{unwritable_targets:example} whose target the model cannot generate",
+}
+
+// templateOf returns the template of a record's sentence, and reports whether there is one.
+func templateOf(message string, fields []slog.Attr) (template string, ok bool) {
+	if message != minorProblemsMessage {
+		template, ok = sentences[message]
+		return template, ok
+	}
+
+	var problems []string
+	for _, field := range fields {
+		problem, known := minorProblems[field.Key]
+		if !known {
+			return "", false
+		}
+		problems = append(problems, problem)
+	}
+	return "The data has " + english.OxfordWordSeries(problems, "and") + ".", true
+}
+
+var placeholder = regexp.MustCompile(`\{[\w: ]+\}`)
 
 // sentenceOf returns the sentence for a record, and reports whether there is one that its fields fill.
 func sentenceOf(message string, fields []slog.Attr) (sentence string, ok bool) {
-	template, ok := sentences[message]
+	template, ok := templateOf(message, fields)
 	sentence = placeholder.ReplaceAllStringFunc(template, func(name string) string {
 		key, noun, isCount := strings.Cut(strings.Trim(name, "{}"), ":")
 		for _, field := range fields {

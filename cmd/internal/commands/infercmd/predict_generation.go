@@ -40,7 +40,7 @@ func (f *generationFlags) bind(cmd *cli.Command, predicts bool) {
 	g.Float(&f.Temperature, "temperature", "set the sampling temperature", cli.MoreThan(0.0))
 	if predicts {
 		g.Int(&f.TopK, "top-k", "print the `N` most probable labels, or sample from that many tokens; 0 means all",
-			cli.AtLeast(0)).DefaultText("5 labels on a terminal, all in JSON, 50 tokens")
+			cli.AtLeast(0)).DefaultText("5 labels on a terminal and all labels in JSON, or 50 tokens")
 	} else {
 		g.Int(&f.TopK, "top-k", "sample from the `N` most probable tokens; 0 means all", cli.AtLeast(0))
 	}

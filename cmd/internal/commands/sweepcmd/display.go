@@ -84,6 +84,10 @@ func (d *display) end(i int, j *coordpb.Job) {
 	d.set(i, j)
 	d.waiting = ""
 	d.loggedAt = time.Time{}
+	if d.line != nil {
+		d.draw(&coordpb.Job{}, "") // The bar stays on the screen after the last run, and must then count it.
+	}
+
 	name := d.jobs[i].Name
 	if j.Status != coordpb.StatusFinished || j.Best == nil {
 		d.logger.Error("run without a result", "run", name, "status", j.Status,

@@ -26,7 +26,7 @@ import (
 
 // shorthands lists the flags that stand for --vary with a job flag.
 var shorthands = []struct{ name, flag, usage string }{
-	{"models", "model", "adapt the backbones `MODEL,...`"},
+	{"models", "model", "train adapters for each of `MODEL,...`"},
 	{"tasks", "task", "train on each of `TASK,...`"},
 	{"methods", "method", "compare `METHOD,...`"},
 	{"seeds", "seed", "average over the seeds `N,...`"},
@@ -87,7 +87,7 @@ func newSweeper() *sweeper {
 	}
 
 	g := cmd.Group("Experiment")
-	g.Choice(&f.preset, "preset", "select the experiment", sweep.Presets...)
+	g.Choice(&f.preset, "preset", "run one of the paper's experiments, or custom for your own values", sweep.Presets...)
 	g.Repeated(&f.vary, "vary", "try each value of a job flag, given as `FLAG=A,B,C`; may be repeated; a value "+
 		"METHOD=X applies to one method, and one with a comma needs double quotes")
 	for i, s := range shorthands {
@@ -100,9 +100,9 @@ func newSweeper() *sweeper {
 	g = cmd.Group("Cluster")
 	g.String(&f.listen, "listen", "train on the workers that connect to `ADDRESS`, and print their command",
 		cli.HostPort).DefaultText("local workers")
-	g.Int(&f.nodes, "nodes", "start `N` local workers or, with --listen, wait for that many before the first run",
-		cli.Between(1, 1<<12)).
-		DefaultText("as many as have work and fit in memory, up to half of the cores; 1 with --listen").Alias("workers")
+	g.Int(&f.nodes, "nodes", "train on `N` workers; they start on this machine unless you pass --listen; by "+
+		"default, there are as many as have work and fit in memory, up to half of the cores", cli.Between(1, 1<<12)).
+		DefaultText("as many as suit this machine, or 1 with --listen").Alias("workers")
 	g.String(&f.shard, "shard", "run only shard `I/N` of the grid, counting from 0, in a subdirectory of --out; "+
 		"dpt report merges the shards", cli.NotEmpty).DefaultText("the whole grid")
 	f.devices.Bind(g)

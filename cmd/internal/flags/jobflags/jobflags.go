@@ -20,6 +20,9 @@ import (
 	"github.com/dptune/dpt/model/optim"
 )
 
+// seeDryRun describes a default that depends on too much to state in a line.
+const seeDryRun = "depends on the method and recipe; see --dry-run"
+
 // Flags holds the flags that are bound to a request for a job.
 type Flags struct {
 	// Continued is passed to [resolver.Loader].
@@ -40,12 +43,14 @@ func Bind(cmd *cli.Command) *Flags {
 	defaults := job.PaperSettings()
 
 	g := f.group("Job")
-	g.String(&s.Model, "model", "adapt "+models.Usage+"; without one, SuperGLUE tasks use an embedded tiny T5").
-		DefaultText("a sentence encoder with --label-column").Alias("model-name-or-path")
+	g.String(&s.Model, "model", "train an adapter for "+models.Usage+
+		"; without one, SuperGLUE tasks use an embedded tiny T5").
+		DefaultText("a sentence encoder if you pass --label-column").Alias("model-name-or-path")
 	f.bindData(g)
 	g.String(&s.Task, "task", "train on a SuperGLUE `TASK` or a task config FILE.toml; the built-in tasks are "+
 		strings.Join(dataset.Tasks(), ", ")+" and "+dataset.Pairs+" (source and target columns); a comma-separated "+
-		"list trains one adapter on a mixture", CheckTasks).DefaultText("the column flags, or rte")
+		"list trains one adapter on a mixture", CheckTasks).
+		DefaultText("the task that the column flags describe, or rte without them")
 	g.Choice(&s.Mixture, "mixture",
 		"sample multiple tasks in proportion to their sizes, or equally",
 		job.Mixtures...).DefaultText("proportional")
@@ -62,16 +67,14 @@ func Bind(cmd *cli.Command) *Flags {
 
 	g = f.group("Prompt")
 	g.Choice(&s.Method, "method", methodHelp(), adapter.MethodNames()...).
-		DefaultText("dpt, or head for an encoder with few or long texts")
-	g.Int(&s.PromptLength, "prompt-length", "use `N` virtual tokens (c in the paper)",
-		notZero).Alias("num-virtual-tokens").
-		DefaultText("32, SuperGLUE 20, classifiers 4, recipe paper 100")
+		DefaultText("dpt, or head for an encoder whose texts are few or long")
+	g.Int(&s.PromptLength, "prompt-length", "train a prompt of `N` vectors (c in the paper); recipe standard has "+
+		"32 vectors, but 20 for a prompt at the input on SuperGLUE and 4 for a classifier; recipe paper has 100",
+		notZero).Alias("num-virtual-tokens").DefaultText(seeDryRun)
 	g.Choice(&s.PromptLayers, "prompt-layers", "prepend DPT's prompt to the source (input), or give each attention "+
 		"sublayer of the decoder, or all of them, its own prompt of extra keys and values", adapter.PromptLayers...).
-		DefaultText("all, or input for a T5 with SuperGLUE or a linear head, and for recipe paper")
-	bottleneck, bottleneckDefault := bottleneckHelp()
-	g.Int(&s.Bottleneck, "bottleneck", bottleneck, notZero).
-		DefaultText("dpt up to 16 in recipe standard, or else " + bottleneckDefault)
+		DefaultText("input for recipe paper and for a T5 with SuperGLUE or a linear head, and otherwise all")
+	g.Int(&s.Bottleneck, "bottleneck", bottleneckHelp(), notZero).DefaultText(seeDryRun)
 	g.Choice(&s.InitFrom, "init-from", "initialize from a normal distribution (gaussian), from U(-0.5, 0.5) as in "+
 		"the paper's code (uniform), from embeddings of the 5,000 most frequent tokens (vocabulary), or from label "+
 		"embeddings followed by such tokens (labels)", adapter.InitFroms...).
@@ -95,9 +98,9 @@ func Bind(cmd *cli.Command) *Flags {
 		Alias("lora-target-modules")
 
 	g = f.group("Head")
-	g.Choice(&s.Head, "head", "predict with a classifier on the encoder output (linear) or with the decoder (lm)",
-		job.Heads...).
-		DefaultText("auto, or lm for SuperGLUE and recipe paper")
+	g.Choice(&s.Head, "head", "choose how the model predicts a label: linear adds a classifier to the encoder, and "+
+		"lm scores the label's text with the decoder", job.Heads...).
+		DefaultText("lm for SuperGLUE and recipe paper, and otherwise auto")
 	g.Float(&s.HeadLR, "head-lr", "set the peak learning rate of a linear head", notZero).
 		DefaultText("0.005, or 0.0001 for an encoder")
 	g.Choice(&s.ClassWeights, "class-weights", "weight the loss of a linear head by inverse class frequency (balanced)",
@@ -155,16 +158,15 @@ func (f *Flags) bindTraining() {
 	g := f.group("Training")
 	recipe := "standard, or demo for the embedded model or data"
 	if f.cmd.Has("preset") {
-		recipe = "paper for the paper's presets with T5 on SuperGLUE, or else as in dpt train"
+		recipe = "paper if a preset trains T5 on SuperGLUE, and otherwise as in dpt train"
 	}
-	g.Choice(&s.Recipe, "recipe", "take the defaults from a budget that follows the data (standard) or from the "+
-		"authors' 100 epochs (paper); explicit flags take precedence, and --dry-run lists every value",
-		resolver.Recipes...).
+	g.Choice(&s.Recipe, "recipe", "choose the defaults: standard scales training to the data, and paper uses the "+
+		"authors' settings; explicit flags take precedence, and --dry-run lists every value", resolver.Recipes...).
 		DefaultText(recipe)
 	g.Int(&s.Epochs, "epochs", "train for `N` epochs", notZero).Alias("num-train-epochs").
-		DefaultText("usually 10, within 200 to 10,000 steps; recipe paper 100")
+		DefaultText("usually 10, within 200 to 10,000 steps, or 100 with recipe paper")
 	g.Int64(&s.Steps, "steps", "train for `N` optimizer steps; 0 uses --epochs").
-		Alias("max-steps").DefaultText("--epochs")
+		Alias("max-steps").DefaultText("as many as --epochs needs")
 	g.Int(&s.BatchSize, "batch-size", "set the global batch size; it is shared by all workers", notZero).
 		DefaultText("16, or 32 for ReCoRD and most encoder jobs")
 	g.Int(&s.MicroBatch, "micro-batch", "assign work in units of `N` examples, at most --batch-size",
@@ -180,7 +182,7 @@ func (f *Flags) bindTraining() {
 		DefaultText("muon where DPT is per-layer by default, or else adamw")
 	g.Float(optional(f, "lr", &s.LR, 0), "lr", "set the peak learning rate").
 		Alias("learning-rate").
-		DefaultText("by method and model")
+		DefaultText(seeDryRun)
 	g.Float(optional(f, "warmup", &s.Warmup, defaults.Warmup), "warmup", "warm up for this fraction of the steps, "+
 		"or this many steps if above 1; the rate then decays linearly to 0").Alias("warmup-ratio")
 	g.Float(optional(f, "weight-decay", &s.WeightDecay, defaults.WeightDecay), "weight-decay",
@@ -190,10 +192,10 @@ func (f *Flags) bindTraining() {
 	g.Int(&s.MaxSourceLength, "max-source-length", "truncate sources to `N` tokens; </s> counts, but not the prompt; "+
 		"an encoder reads a source beyond its own maximum length in windows",
 		notZero).
-		DefaultText("512 or what the data needs, recipe paper 256")
+		DefaultText("512 or what the data needs, or 256 with recipe paper")
 	g.Int(&s.MaxTargetLength, "max-target-length", "truncate targets and generated outputs to `N` tokens",
 		notZero).
-		DefaultText("what the data needs, recipe paper 128")
+		DefaultText("what the data needs, or 128 with recipe paper")
 
 	for name, advice := range hints {
 		if !f.cmd.Has(name) {
@@ -204,7 +206,7 @@ func (f *Flags) bindTraining() {
 	g = f.group("Evaluation")
 	g.Int64(optional(f, "eval-every", &s.EvalEvery, 0), "eval-every",
 		"evaluate every `N` steps; 0 evaluates every epoch and -1 never").Alias("eval-steps").
-		DefaultText("up to 10 times, recipe paper 0")
+		DefaultText("up to 10 times per job, or every epoch with recipe paper")
 	g.Choice(&s.EvalSplit, "eval-split", "evaluate and select the best adapter on `SPLIT`: val or train",
 		"val", "validation", "train").DefaultText("val, if present")
 	g.Int(&s.MaxEvalSamples, "max-eval-samples",

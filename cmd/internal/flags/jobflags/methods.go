@@ -26,17 +26,17 @@ func methodHelp() string {
 	return "select the method; the choices are " + english.WordSeries(parts, "or")
 }
 
-// bottleneckHelp describes --bottleneck and its default, which depends on the method.
-func bottleneckHelp() (text, defaultText string) {
+// bottleneckHelp describes --bottleneck, whose meaning and default depend on the method.
+func bottleneckHelp() string {
 	var meanings, defaults []string
 	for _, m := range promptMethods() {
 		if b := m.Bottleneck; b != nil {
 			meanings = append(meanings, b.Meaning)
-			defaults = append(defaults, m.Name+" "+b.DefaultText)
+			defaults = append(defaults, b.DefaultText+" for "+m.Name)
 		}
 	}
-	text = "set the inner dimension (b in the paper); it is " + strings.Join(meanings, ", ")
-	return text, strings.Join(defaults, ", ")
+	return "set the rank of the prompt (b in the paper); it is " + english.WordSeries(meanings, "or") +
+		"; the methods' authors use " + english.WordSeries(defaults, "and") + "; recipe standard gives DPT at most 16"
 }
 
 // initFromDefault describes the default of --init-from, which depends on the method.
