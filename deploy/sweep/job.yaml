@@ -42,7 +42,7 @@ spec:
       tolerations: []
       containers:
         - name: sweep
-          image: dpt:0.9.0
+          image: dpt:0.10.0
           command:
             - dpt
             - sweep
