@@ -85,6 +85,7 @@ def tables():
         script("results/classification.py", DPT, DATA, "work")
         script("results/cluster.py")
         script("results/experiments_report.py")
+        script("results/rte.py")
         script("results/superglue.py")
 
 
