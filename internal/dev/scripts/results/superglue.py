@@ -163,7 +163,9 @@ def costs():
 def headline():
     """Shows the rows of scores that the README has room for."""
     header, rows = scores()
-    return header, [row for row in rows if row[0].startswith(("Untuned", "Paper: DPT", "DPT", "Per-layer"))]
+    names = {"Untuned model": "Untuned model", "Paper: DPT": "The paper", "DPT, best step": "dpt, best step",
+             "DPT, last step": "dpt, last step"}
+    return header[:-1], [[names[row[0]], *row[1:-1]] for row in rows if row[0] in names]
 
 
 def boolq_curve():
