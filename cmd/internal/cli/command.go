@@ -30,6 +30,8 @@ type Command struct {
 	Common  []string
 	Engines []string // Engines is printed by --version. Only the root's value is used.
 	MaxArgs int      // MaxArgs is the maximum number of positional arguments.
+	// Service marks a long-running command, which a blocked or closed log must neither stall nor kill.
+	Service bool
 	// CommandLineOnly ignores the environment and rejects --config. Set it when the arguments do
 	// not come from the user who started this process.
 	CommandLineOnly bool

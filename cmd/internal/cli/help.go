@@ -231,7 +231,7 @@ func writeWrapped(b *strings.Builder, text string, indent, width int) {
 // Width returns COLUMNS or else the terminal width of w, clamped to between 50 and 100.
 func Width(w io.Writer) int {
 	width := maxWidth
-	if f, ok := destinationOf(w).(*os.File); ok {
+	if f, ok := destinationOf(w).(File); ok {
 		if cols, _, err := term.GetSize(int(f.Fd())); err == nil && cols > 0 {
 			width = cols
 		}

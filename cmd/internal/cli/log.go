@@ -39,7 +39,7 @@ func (l *Log) Bind(g *Group) {
 
 // IsTerminal reports whether w is a terminal that supports cursor movement.
 func IsTerminal(w io.Writer) bool {
-	f, ok := Raw(w).(*os.File)
+	f, ok := Raw(w).(File)
 	return ok && term.IsTerminal(int(f.Fd())) && os.Getenv("TERM") != "dumb"
 }
 

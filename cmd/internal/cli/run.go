@@ -78,10 +78,25 @@ func (e *Interrupted) Error() string { return fmt.Sprintf("stopped by signal: %v
 // Main runs root on the standard streams and exits. It handles signals like [WithSignals].
 func Main(root *Command, args []string) {
 	crashWithSignal()
-	slog.SetDefault(DefaultLog().Logger(protect(os.Stderr))) // It serves the libraries that get no logger.
 	target, _ := root.find(args)
-	ctx, stop := WithSignals(context.Background(), target.Name, os.Stderr, target.shutdownLimit)
-	code := Run(ctx, root, args, IO{In: os.Stdin, Out: protect(os.Stdout), Err: protect(os.Stderr)})
+	log := &logQueue{File: os.Stderr, reportDropped: func(lines int) {
+		target.loggerFor(os.Stderr).Warn("dropped lines while the log was blocked", "lines", lines)
+	}}
+	var stdout, stderr File = os.Stdout, os.Stderr
+	if target.Service {
+		signal.Ignore(syscall.SIGPIPE)
+		stdout = resultStream{File: os.Stdout, log: log}
+		stderr = log
+	}
+
+	slog.SetDefault(DefaultLog().Logger(protect(stderr))) // It serves the libraries that get no logger.
+	ctx, stop := WithSignals(context.Background(), target.Name, stderr, target.shutdownLimit)
+	code := Run(ctx, root, args, IO{In: os.Stdin, Out: protect(stdout), Err: protect(stderr)})
+	if code == ExitDone {
+		log.flush(time.After(logGrace))
+	} else {
+		log.flush(nil) // The last line is the error. A signal still ends the wait.
+	}
 	stop()
 	if interrupted, ok := errors.AsType[*Interrupted](context.Cause(ctx)); ok && code == ExitFailed {
 		exitAfter(interrupted.Signal, code)
@@ -135,6 +150,8 @@ func WithSignals(parent context.Context, name string, w io.Writer, limit func() 
 		defer close(done)
 		select {
 		case s := <-signals:
+			signal.Ignore(syscall.SIGPIPE) // Ctrl-C also ends a reader of the log, such as tee.
+
 			// The timer also covers a write that blocks.
 			deadline := awake.AfterFunc(limit(), func() { exitAfter(s, ExitInterrupted) })
 			defer deadline.Stop()

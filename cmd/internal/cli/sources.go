@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"maps"
 	"os"
@@ -138,10 +139,11 @@ func (c *Command) logger() *slog.Logger {
 	if c.stderr == nil {
 		return slog.New(slog.DiscardHandler)
 	}
-	if c.log == nil {
-		return DefaultLog().Logger(c.stderr)
-	}
-	return c.log.Logger(c.stderr)
+	return c.loggerFor(c.stderr)
+}
+
+func (c *Command) loggerFor(w io.Writer) *slog.Logger {
+	return cmp.Or(c.log, new(DefaultLog())).Logger(w)
 }
 
 // warn reports likely mistakes in the sources of the flags.

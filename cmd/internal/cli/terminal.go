@@ -3,7 +3,6 @@ package cli
 import (
 	"fmt"
 	"io"
-	"os"
 	"sync"
 	"unicode"
 	"unicode/utf8"
@@ -12,7 +11,7 @@ import (
 )
 
 // protect returns f, wrapped by [Escaped] if it is a terminal. Files and pipes get exact output.
-func protect(f *os.File) io.Writer {
+func protect(f File) io.Writer {
 	if term.IsTerminal(int(f.Fd())) {
 		return Escaped(f)
 	}

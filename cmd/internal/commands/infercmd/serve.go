@@ -178,6 +178,7 @@ const serveGCPercent = 20
 func Serve() *cli.Command {
 	f := newServeFlags()
 	cmd := f.command()
+	cmd.Service = true
 	cmd.Short = "Serve adapters over HTTP"
 	cmd.Common = []string{
 		"listen", "adapter", "adapter-dir", "token-file", "tls-cert", "tls-key", "tls-ca", "insecure",

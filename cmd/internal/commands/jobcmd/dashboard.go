@@ -26,6 +26,7 @@ func Dashboard() *cli.Command {
 	cmd := cli.NewCommand("dpt dashboard", "[RUN_DIR | --coord ADDRESS]",
 		"Serve a dashboard on this machine and print its URL. The command connects to the coordinator with its own "+
 			"certificate, so the browser needs none. With RUN_DIR, it can also show and compare completed runs.")
+	cmd.Service = true
 	cmd.Short = "Monitor a job in a browser"
 	cmd.AcceptRunDir()
 	cmd.Common = []string{"out", "coord", "token", "listen"}

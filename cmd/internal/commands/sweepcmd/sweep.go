@@ -69,6 +69,7 @@ func newSweeper() *sweeper {
 			"command to resume it or to add values: only the missing runs train.")
 	f := &sweeper{cmd: cmd, preset: sweep.Custom, log: cli.DefaultLog(), lists: make([][]string, len(shorthands))}
 	cmd.Run = f.run
+	cmd.Service = true
 	cmd.Short = "Run a hyperparameter sweep or one of the paper's experiments"
 	cmd.Common = []string{
 		"preset", "vary", "out", "models", "data", "tasks", "text-column", "label-column", "target-column",

@@ -30,6 +30,7 @@ func build(bind binder) *cli.Command {
 	cfg, o := defaults()
 	log := cli.DefaultLog()
 	cmd, jobFlags := bind(&cfg, &o, &log)
+	cmd.Service = true
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		log = log.For(std.Err)
 		if err := o.check(cmd, &cfg); err != nil {

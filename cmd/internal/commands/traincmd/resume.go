@@ -31,6 +31,7 @@ func Resume() *cli.Command {
 			"With replicas, resume each one.")
 	cmd.Notes = "Any credential flag replaces all of the run's own."
 	cmd.Common = []string{"steps", "epochs", "threads", "allow-mixed-numerics", "token", "secret-file"}
+	cmd.Service = true
 	cmd.Short = "Continue or extend a job"
 	cmd.Examples = []cli.Example{{Command: "dpt resume --epochs 200 runs/cb"}}
 	cmd.MaxArgs = 1

@@ -72,6 +72,7 @@ func New() *cli.Command {
 		"Join a coordinator and compute gradients until its job finishes. Use the command that the "+
 			"coordinator prints. The backbone is downloaded from it and cached if necessary. Workers can be stopped "+
 			"and restarted at any time, and retry while the coordinator is unreachable.")
+	cmd.Service = true
 	cmd.Short = "Run a training worker"
 	cmd.Common = []string{"coord", "token", "gpu", "cpu", "dtype", "threads", "listen", "advertise", "stay"}
 	cmd.Engines = model.Engines()

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"os"
 	"strings"
 	"sync"
 	"unicode/utf8"
@@ -123,7 +122,7 @@ func (l *Line) draw(line string) {
 
 // width returns the usable columns. Some terminals wrap when the last column is written.
 func (l *Line) width() int {
-	if f, ok := l.w.(*os.File); ok {
+	if f, ok := l.w.(cli.File); ok {
 		if w, _, err := term.GetSize(int(f.Fd())); err == nil && w > 1 {
 			return w - 1
 		}
