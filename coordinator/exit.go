@@ -30,7 +30,7 @@ var (
 )
 
 var (
-	// errBroken reports that this replica's storage has failed.
+	// errBroken reports that this replica's storage has failed, or that its event loop is blocked.
 	errBroken = errors.New("this replica cannot continue")
 	// errRemoved reports that this replica is no longer a member of the raft cluster.
 	errRemoved = errors.New("this replica was removed from the coordinator")
@@ -81,11 +81,19 @@ func (t *task) waitForDisk(cause error) error {
 	}
 }
 
-// waits holds a replica's waits for a leader, and for the outputs of a job that has ended.
-type waits struct{ leader, outputs awake.Wait }
+// waits holds a replica's waits for a leader, for its own event loop, and for the outputs of a job
+// that has ended.
+type waits struct{ leader, eventLoop, outputs awake.Wait }
 
-// checkWaits updates the waits, and returns an error if one has exceeded Config.WaitTimeout.
+// checkWaits updates the waits, and returns an error if one has exceeded its limit.
 func (p *process) checkWaits(w *waits) error {
+	// The heartbeats of raft continue without the event loop, so no peer would take over. The grace lets
+	// the loop of a process that was suspended run again.
+	stall := p.stalled()
+	if w.eventLoop.Lasts(stall != nil && !p.node.Alone(), brokenGrace) {
+		return fmt.Errorf("%w: %w", errBroken, stall)
+	}
+
 	over := p.node.Status().Over && !p.status.Starting.Load()
 	alone := p.cfg.Replication == nil // It elects itself, however long its disk takes.
 	leaderID, _ := p.node.Leader()

@@ -64,6 +64,14 @@ type ReplicaState struct {
 // maxStall is far longer than any event should take, even on a slow disk.
 var maxStall = 30 * time.Second
 
+// stalled implements ReplicaState.Stalled.
+func (p *process) stalled() error {
+	if at := p.status.Ticked.Load(); at != nil && time.Since(*at) > maxStall {
+		return fmt.Errorf("the leader's event loop has been blocked for %v", time.Since(*at).Round(time.Second))
+	}
+	return nil
+}
+
 var errElecting = errors.New("waiting for the replicas to elect a leader")
 
 var errReplaying = errors.New("replaying the raft log")
@@ -75,10 +83,7 @@ func (p *process) state() ReplicaState {
 		Leads:     n.IsLeader(),
 		Unapplied: n.Unapplied(),
 		Ready:     int(p.status.ReadyWorkers.Load()),
-	}
-
-	if at := p.status.Ticked.Load(); at != nil && time.Since(*at) > maxStall {
-		s.Stalled = fmt.Errorf("the leader's event loop has been blocked for %v", time.Since(*at).Round(time.Second))
+		Stalled:   p.stalled(),
 	}
 
 	s.Leader, _ = n.Leader()
