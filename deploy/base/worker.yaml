@@ -28,6 +28,7 @@ spec:
       - action: Ignore
         onPodConditions:
           - type: DisruptionTarget
+            status: "True"
   template:
     metadata:
       labels:
@@ -77,7 +78,8 @@ spec:
                   fieldPath: metadata.labels['app.kubernetes.io/instance']
             - name: DPT_TOKEN
               valueFrom:
-                secretKeyRef: {name: dpt, key: token}
+                # A pod that waits for a required Secret keeps its GPU, and no timeout applies to it.
+                secretKeyRef: {name: dpt, key: token, optional: true}
             - name: POD
               valueFrom:
                 fieldRef:

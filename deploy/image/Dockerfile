@@ -38,7 +38,9 @@ CMD ["help"]
 FROM runtime AS gpu
 COPY --from=gpu-files /image /
 WORKDIR /work
-ENV LD_LIBRARY_PATH=/usr/local/lib:/usr/local/nvidia/lib64:/usr/lib64 \
+# The container runtime mounts nvidia-smi in one of the last two directories.
+ENV PATH=/usr/local/bin:/usr/bin:/usr/local/nvidia/bin \
+    LD_LIBRARY_PATH=/usr/local/lib:/usr/local/nvidia/lib64:/usr/lib64 \
     CUDA_MODULE_LOADING=LAZY \
     NVIDIA_VISIBLE_DEVICES=all NVIDIA_DRIVER_CAPABILITIES=compute,utility
 

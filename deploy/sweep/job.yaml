@@ -16,6 +16,7 @@ spec:
       - action: Ignore
         onPodConditions:
           - type: DisruptionTarget
+            status: "True"
       # Do not retry usage errors or permanent failures.
       - action: FailJob
         onExitCodes:

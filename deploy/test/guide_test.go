@@ -65,7 +65,7 @@ func TestAdditionsOfTheGuide(t *testing.T) {
 	assert.EqualValues(t, 3, *workersOf(t, objects).Parallelism)
 	for _, pod := range allPods(objects) {
 		if pod.Labels[roleLabel] == "coordinator" {
-			assert.Subset(t, commandOf(pod), []string{"--text-column=text", "--resume", "--steps=8000"})
+			assert.Subset(t, commandOf(pod), []string{"--text-column=text", "--resume", "--steps=20000"})
 		}
 	}
 }
