@@ -145,7 +145,7 @@ func (c *Client) fetchData(ctx context.Context, d dataDir, choose subsetChoice) 
 		if err := d.publish(saved, names); err != nil {
 			return nil, err
 		}
-		if err := d.record(subset, names, all); err != nil {
+		if err := d.record(ctx, subset, names, all); err != nil {
 			return nil, err
 		}
 	}

@@ -1,6 +1,7 @@
 package hub
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -83,7 +84,7 @@ func (d dataDir) publish(downloaded, names []string) error {
 }
 
 // record notes that the named files are the whole subset, and that the dataset has all those subsets.
-func (d dataDir) record(subset string, names, all []string) error {
+func (d dataDir) record(ctx context.Context, subset string, names, all []string) error {
 	sizes := map[string]int64{}
 	for _, name := range names {
 		info, err := os.Stat(filepath.Join(d.path, name))
@@ -92,6 +93,14 @@ func (d dataDir) record(subset string, names, all []string) error {
 		}
 		sizes[name] = info.Size()
 	}
+
+	// Other processes may be recording other subsets.
+	lock, err := download.Lock(ctx, filepath.Join(d.path, manifestFile+".lock"), false, nil)
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
+	defer os.Remove(lock.Name()) // The directory may be the user's.
 
 	m := d.readManifest()
 	m[d.key(subset)] = sizes

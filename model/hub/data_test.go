@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -54,6 +55,23 @@ func TestCompleteSubsetsWorkOffline(t *testing.T) {
 			assert.Equal(t, test.want, string(testutil.ReadFile(t, dir, test.subdirectory, trainShard)))
 		})
 	}
+}
+
+func TestConcurrentDownloadsRecordEverySubset(t *testing.T) {
+	subsets := strings.Fields("a b c d e f g h")
+	d := dataDir{path: t.TempDir(), repo: dataRepo}
+	testutil.WriteFile(t, filepath.Join(d.path, trainShard), nil)
+
+	var recording sync.WaitGroup
+	for _, subset := range subsets {
+		recording.Go(func() { assert.NoError(t, d.record(t.Context(), subset, []string{trainShard}, subsets)) })
+	}
+	recording.Wait()
+
+	for _, subset := range subsets {
+		assert.True(t, d.has(subset), subset)
+	}
+	assert.NoFileExists(t, filepath.Join(d.path, manifestFile+".lock"))
 }
 
 // forbid returns a fault for the requests whose path contains text.
