@@ -253,8 +253,8 @@ func locateTask(fsys fs.FS, task Task) (name string, isArchive bool, err error) 
 		return ".", false, nil
 	}
 
-	return "", false, fmt.Errorf("no data for task %s: found no directory %s, want it to hold %s.jsonl, %s.jsonl, "+
-		"%s.jsonl", task.Name(), displayPath(fsys, task.Dir()), splitTrain, splitVal, splitTest)
+	return "", false, fault.Missing(fmt.Errorf("no data for task %s: found no directory %s, want it to hold "+
+		"%s.jsonl, %s.jsonl, %s.jsonl", task.Name(), displayPath(fsys, task.Dir()), splitTrain, splitVal, splitTest))
 }
 
 // isArchive reports whether e is a zip archive that is named after the task.

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/dptune/dpt/dataset/mini"
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/fsutil"
 )
 
@@ -25,7 +26,7 @@ func OpenDir(dir string) (fs.FS, error) {
 
 	info, err := os.Stat(dir)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("data directory %q does not exist, want %s", dir, wantDir)
+		return nil, fault.Missing(fmt.Errorf("data directory %q does not exist, want %s", dir, wantDir))
 	}
 	if err != nil {
 		return nil, fmt.Errorf("cannot open the data directory: %w", err)

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/bert"
@@ -46,7 +47,7 @@ func ParseArchitecture(file func(name string) []byte) (nn.Architecture, error) {
 		Quantization json.RawMessage `json:"quantization_config"`
 	}
 	if file("config.json") == nil {
-		return nil, errors.New("config.json is missing; use a directory that Transformers saved")
+		return nil, fault.Missing(errors.New("config.json is missing; use a directory that Transformers saved"))
 	}
 
 	if err := json.Unmarshal(file("config.json"), &config); err != nil {

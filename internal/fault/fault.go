@@ -3,6 +3,7 @@ package fault
 
 import (
 	"errors"
+	"io/fs"
 	"slices"
 	"syscall"
 )
@@ -30,6 +31,18 @@ type permanentError struct{ error }
 
 func (e permanentError) Unwrap() error   { return e.error }
 func (e permanentError) Permanent() bool { return true }
+
+// Missing marks an error as the report of a file or directory that does not exist.
+func Missing(err error) error { return missingError{err} }
+
+type missingError struct{ error }
+
+func (e missingError) Unwrap() error { return e.error }
+
+// IsMissing reports whether err means that a path does not exist, rather than that it is unusable.
+func IsMissing(err error) bool {
+	return errors.As(err, new(missingError)) || errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR)
+}
 
 // invalidPath lists the errors that describe a path rather than the storage behind it.
 var invalidPath = []syscall.Errno{syscall.ENOENT, syscall.ENOTDIR, syscall.EISDIR, syscall.ELOOP, syscall.ENAMETOOLONG}

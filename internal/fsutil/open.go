@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"syscall"
 
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/sysmem"
 )
 
@@ -125,7 +126,7 @@ func checkSize(path string, f *os.File) error {
 }
 
 // ErrIncomplete reports that a directory lacks a required file, as while it is being copied.
-var ErrIncomplete = errors.New("incomplete directory")
+var ErrIncomplete = fault.Missing(errors.New("incomplete directory"))
 
 // ErrTooLarge reports that a file exceeds the limit of [ReadAtMost].
 var ErrTooLarge = errors.New("the file is too large")

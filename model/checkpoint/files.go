@@ -8,6 +8,7 @@ import (
 	"maps"
 	"path"
 	"slices"
+	"syscall"
 
 	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/fsutil"
@@ -28,8 +29,8 @@ func ConfigFiles() []string {
 // a hundred times its size.
 const maxConfig = 4 << 20
 
-// ReadConfigFiles returns the contents of the [ConfigFiles] in fsys, by name. A path that is not
-// a file is absent. A large file is an error, because a coordinator parses these files in its own
+// ReadConfigFiles returns the contents of the [ConfigFiles] in fsys, by name. A directory counts
+// as absent. A large file is an error, because a coordinator parses these files in its own
 // process before it downloads a model.
 func ReadConfigFiles(fsys fs.FS) (map[string][]byte, error) {
 	files := map[string][]byte{}
@@ -40,11 +41,10 @@ func ReadConfigFiles(fsys fs.FS) (map[string][]byte, error) {
 		}
 
 		data, err := fsutil.ReadAtMost(fsys.Open, name, limit)
-		if errors.Is(err, fsutil.ErrTooLarge) || fault.IsIO(err) {
-			return nil, err
-		}
 		if err == nil {
 			files[name] = data
+		} else if !fault.IsMissing(err) && !errors.Is(err, syscall.EISDIR) {
+			return nil, err
 		}
 	}
 	return files, nil

@@ -2,11 +2,16 @@ package checkpoint
 
 import (
 	"io/fs"
+	"os"
+	"path/filepath"
+	"syscall"
 	"testing"
 	"testing/fstest"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/fsutil"
 )
 
@@ -22,4 +27,18 @@ func TestSwappedConfigIsBounded(t *testing.T) {
 		after:  fstest.MapFS{configFile: {Data: make([]byte, maxConfig+1)}},
 	})
 	assert.ErrorIs(t, err, fsutil.ErrTooLarge)
+}
+
+func TestOnlyAnAbsentFileIsMissing(t *testing.T) {
+	dir := t.TempDir()
+	_, err := OpenModel(dir)
+	assert.True(t, fault.IsMissing(err), "an empty directory: %v", err)
+
+	require.NoError(t, os.Symlink(weightsFile, filepath.Join(dir, weightsFile)))
+	_, _, err = ModelFiles(fsutil.DirFS(dir))
+	assert.ErrorIs(t, err, syscall.ELOOP)
+
+	require.NoError(t, syscall.Mkfifo(filepath.Join(dir, configFile), 0o600))
+	_, err = ReadConfigFiles(fsutil.DirFS(dir))
+	assert.ErrorContains(t, err, "it is a named pipe")
 }

@@ -113,7 +113,7 @@ func openModel(name string, src source) (*Model, error) {
 
 func (m *Model) load(src source) error {
 	if !src.has(configFile) {
-		return fmt.Errorf("%s is missing", configFile)
+		return fault.Missing(fmt.Errorf("%s is missing", configFile))
 	}
 
 	m.files = map[string][]byte{}
@@ -333,12 +333,12 @@ func (m *Model) Close() error {
 // probe tests whether files exist. If err is set, an answer may have been wrong.
 type probe struct {
 	fsys fs.FS
-	err  error // err is the first I/O error.
+	err  error // err is the first failure that does not show a file to be missing.
 }
 
 func (p *probe) has(file string) bool {
 	st, err := fs.Stat(p.fsys, file)
-	if fault.IsIO(err) {
+	if !fault.IsMissing(err) {
 		p.err = cmp.Or(p.err, err)
 	}
 	return err == nil && !st.IsDir()

@@ -23,6 +23,7 @@ import (
 
 	"github.com/cenkalti/backoff/v5"
 
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/net/dial"
 	"github.com/dptune/dpt/internal/net/download"
 	"github.com/dptune/dpt/internal/sleep"
@@ -142,14 +143,8 @@ type RefusedError struct {
 
 func (e *RefusedError) Error() string { return e.Text }
 
-var errOffline error = offlineError{}
-
-type offlineError struct{}
-
-func (offlineError) Error() string { return "HF_HUB_OFFLINE is set; unset it to allow network access" }
-
-// Permanent returns true, because a file that is missing from the cache stays missing.
-func (offlineError) Permanent() bool { return true }
+// errOffline is permanent, because a file that is missing from the cache stays missing.
+var errOffline = fault.Permanent(fault.Missing(errors.New("HF_HUB_OFFLINE is set; unset it to allow network access")))
 
 const (
 	// maxList is the maximum size of a file listing, in bytes.

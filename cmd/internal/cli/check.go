@@ -14,6 +14,7 @@ import (
 
 	"github.com/dustin/go-humanize/english"
 
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/fsutil"
 )
 
@@ -82,7 +83,7 @@ func existing(path, want string, dirs, files bool) error {
 	info, err := os.Stat(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return fmt.Errorf("does not exist, want %s", want)
+		return fault.Missing(fmt.Errorf("does not exist, want %s", want))
 	case err != nil:
 		// The caller names the path, so only the reason is needed.
 		return fmt.Errorf("%w, want %s", fsutil.StripPath(err), want)

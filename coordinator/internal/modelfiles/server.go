@@ -58,6 +58,10 @@ type model struct {
 	parsed map[string][]byte
 }
 
+// Stat implements fs.StatFS. Without it, fs.Stat would open the file, which fails unless that fits in
+// memory.
+func (m model) Stat(name string) (fs.FileInfo, error) { return fs.Stat(m.FS, name) }
+
 // openWeights opens a file at an offset.
 func (m model) openWeights(name string, offset int64) (f io.ReadCloser, err error) {
 	if m.dir == "" {

@@ -89,6 +89,20 @@ func TestFilesArriveFromAnyOffset(t *testing.T) {
 	assert.Equal(t, 1, weights)
 }
 
+func TestWeightsNeedNotFitInMemory(t *testing.T) {
+	const weights, size = "model.safetensors", int64(1 << 40)
+	s, j := serve(t)
+	require.NoError(t, os.Truncate(filepath.Join(j.ModelPath, weights), size)) // The file is sparse.
+
+	list, err := s.Describe(t.Context(), &coordpb.DescribeModel{Digest: j.ModelDigest[:]})
+	require.NoError(t, err)
+	assert.Equal(t, size, list.Files[len(list.Files)-1].Size)
+
+	r, ended := fetch(t.Context(), s, &coordpb.FetchModel{Digest: j.ModelDigest[:], Name: weights, Offset: size - 3})
+	assert.Len(t, (<-r.pieces).GetData(), 3)
+	assert.NoError(t, <-ended)
+}
+
 func TestOtherFilesAreRefused(t *testing.T) {
 	s, j := serve(t)
 	require.NoError(t, os.WriteFile(filepath.Join(j.ModelPath, "secret"), []byte("secret"), 0o600))

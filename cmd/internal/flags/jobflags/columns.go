@@ -107,10 +107,10 @@ func (f *Flags) checkColumns(data string, hasModel bool) (*resolver.Columns, err
 		return nil, f.cmd.Usagef("--task cannot be combined with column flags; set the columns in the task config")
 	case data == "":
 		return nil, f.cmd.Usagef("--data is missing; pass the file that has these columns")
-	case fault.IsIO(statErr):
+	case dataset.IsDataFile(data) && fault.IsMissing(statErr):
+		return nil, fault.Missing(f.cmd.Usagef("--data %s: no such file; pass the path of the training file", data))
+	case dataset.IsDataFile(data) && statErr != nil, fault.IsIO(statErr):
 		return nil, f.cmd.Usagef("--data %s: %v", data, statErr)
-	case dataset.IsDataFile(data) && statErr != nil:
-		return nil, f.cmd.Usagef("--data %s: no such file; pass the path of the training file", data)
 	case c.Messages != "" && (len(c.Text) > 0 || answer != ""):
 		return nil, f.cmd.Usagef("--messages-column holds both the input and the answer; omit the other column flags")
 	case c.Label != "" && c.Target != "":

@@ -16,6 +16,7 @@ import (
 	"github.com/dptune/dpt/coordinator/resolver"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/fault"
+	"github.com/dptune/dpt/internal/fsutil"
 )
 
 // Resolve returns the settings of the job that the flags of [Bind] describe. The name of a dataset
@@ -64,8 +65,8 @@ func (f *Flags) parsedRequest() (resolver.Request, error) {
 		return request, err
 	}
 	if dataErr == nil && request.ValData != "" && valErr != nil {
-		return request, f.cmd.Usagef("--val-data %s: no such file or directory; correct the path, or omit the flag",
-			request.ValData)
+		return request, f.cmd.Usagef("--val-data %s: %v; correct the path, or omit the flag",
+			request.ValData, fsutil.StripPath(valErr))
 	}
 	return request, nil
 }
