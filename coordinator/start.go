@@ -13,7 +13,29 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/internal/awake"
+	"github.com/dptune/dpt/internal/fault"
+	"github.com/dptune/dpt/model/hub"
 )
+
+// loadAndStart loads the job, and returns once the log holds it. A replica may load it before it has
+// received the log, which determines the evaluated sample and the model's revision. If the result is
+// refused, the replica therefore loads the job again.
+func (p *process) loadAndStart(ctx context.Context, view logView) (_ *loadedJob, err error) {
+	lackedLog := p.cfg.Replication != nil && !p.node.Status().Started
+	loaded := p.preloaded
+	if loaded == nil {
+		loaded, err = p.load(ctx, view)
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	err = p.startJob(ctx, loaded.job)
+	if errors.As(err, new(*LoadError)) && lackedLog && p.node.Status().Started {
+		return p.loadAndStart(ctx, view)
+	}
+	return loaded, err
+}
 
 // startJob returns once the log holds j, and sets its ID. The leader starts, resumes or replaces the
 // job in the log, as [decide] says, and the followers wait for that.
@@ -201,17 +223,15 @@ var (
 	ErrOtherLength = fmt.Errorf("%w of a different length", ErrOtherState)
 )
 
-// errInputsChanged is not an ErrOtherState, because Config.Overwrite does not resolve it.
-var errInputsChanged = errors.New("the model or the data has changed since the job finished")
-
 // mismatch explains that the log holds another job than the configured one.
 func (p *process) mismatch(m *fsm.Machine, spec job.Spec, kind difference) error {
 	dir := p.cfg.StateDir
 	diff := describeDifference(m, spec)
 	switch failure := m.Failure(); {
-	case p.repeatsFinished(m):
-		return fmt.Errorf("%w: %s; the earlier result is kept in %s, and can still be fetched; restore the original "+
-			"files, or use new output and state directories to train again", errInputsChanged, diff, p.cfg.Out)
+	case p.repeatsFinished(m): // This is not an ErrOtherState, because Config.Overwrite does not resolve it.
+		return fmt.Errorf("the model or the data has changed since the job finished: %s; the earlier result is kept "+
+			"in %s, and can still be fetched; restore the original files, or use new output and state directories "+
+			"to train again", diff, p.cfg.Out)
 	case kind == otherLength:
 		return fmt.Errorf("state directory %s %w: %s", dir, ErrOtherLength, diff)
 	case p.cfg.Replication != nil:

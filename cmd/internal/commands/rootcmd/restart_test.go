@@ -133,12 +133,17 @@ func TestRestartOfAStayingCoordinatorKeepsItsResult(t *testing.T) {
 	want := lasting(t, "run")
 
 	// The result must neither be erased nor pass for that of other data.
-	cmdtest.WriteFile(t, ".", "train.jsonl", strings.Repeat(row, 2))
-	c = startListening(t, "run", testutil.Fields(flags)...)
-	assertRefused(t, "has changed since", "wait --coord "+c.addr)
-	cmdtest.MustRun(t, nil, "fetch", "--coord", c.addr)
-	c.stop()
-	assert.Equal(t, want, lasting(t, "result"), "more data")
+	for reason, data := range map[string]string{
+		"has changed since": strings.Repeat(row, 2),
+		"train.jsonl":       `{"question":"a","target":"b"}`,
+	} {
+		cmdtest.WriteFile(t, ".", "train.jsonl", data)
+		c = startListening(t, "run", testutil.Fields(flags)...)
+		assertRefused(t, reason, "wait --coord "+c.addr)
+		cmdtest.MustRun(t, nil, "fetch", "--coord", c.addr)
+		c.stop()
+		assert.Equal(t, want, lasting(t, "result"), reason)
+	}
 
 	for _, restart := range []struct {
 		name       string
