@@ -166,19 +166,13 @@ func (p *process) run(ctx context.Context) error {
 
 // runJob loads the job, waits until the log holds it, and writes its outputs until it has ended.
 // Every replica does this, while the one that leads also trains the job.
-func (p *process) runJob(ctx context.Context) (err error) {
+func (p *process) runJob(ctx context.Context) error {
 	view := func(f func(*fsm.Machine)) {
 		if p.awaitReplay(ctx) == nil {
 			p.node.View(f)
 		}
 	}
-	loaded := p.preloaded
-	if loaded == nil {
-		loaded, err = p.load(ctx, view)
-	}
-	if err == nil {
-		err = p.startJob(ctx, loaded.job)
-	}
+	loaded, err := p.loadAndStart(ctx, view)
 	if err != nil {
 		if ctx.Err() == nil && p.serveFinished(view, err) {
 			return nil

@@ -109,12 +109,19 @@ func (p *process) read(ctx context.Context, view logView) (_ *loadedJob, err err
 		return nil, err
 	}
 
+	peek := view
+	if cfg.Replication != nil {
+		peek = p.node.View // Replaying needs a majority, which may start much later; see loadAndStart.
+	}
+	peek(func(m *fsm.Machine) {
+		if neverStartsOver := cfg.Replication != nil; neverStartsOver || m.Step() > 0 && !cfg.Overwrite {
+			s.KeepEvalSamples(m.Spec())
+		}
+	})
+
 	var trained *job.Trained
 	previous := p.previous
 	continues := previous != nil && previous.Request != nil && previous.HasSteps(cfg.Out) && !cfg.Overwrite
-	if continues {
-		s.KeepEvalSamples(previous.Settings)
-	}
 	// Another initial adapter than the run's is read, so that the comparison of the specs can refuse it.
 	if continues && request.Init != "" && request.Init == previous.Request.Init {
 		trained = &job.Trained{Spec: previous.Settings.Canonical(), Dir: cfg.Out}

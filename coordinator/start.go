@@ -155,8 +155,9 @@ func (p *process) repeatsFinished(m *fsm.Machine) bool {
 // serveFinished serves the job's existing outputs after a start has failed with cause, and reports
 // whether it may do so. After another command, or with other data, they would pass for its result.
 func (p *process) serveFinished(view logView, cause error) (serves bool) {
-	if errors.Is(cause, errInputsChanged) {
-		return false
+	_, refusedByHub := errors.AsType[*hub.RefusedError](cause)
+	if fault.IsPermanent(cause) && !fault.IsMissing(cause) && !refusedByHub {
+		return false // The inputs can be read, so they have changed.
 	}
 	if p.cfg.Stay && p.previous != nil && p.previous.Finished { // An empty log is not worth waiting for.
 		view(func(m *fsm.Machine) { serves = p.repeatsFinished(m) })

@@ -2,6 +2,8 @@ package job
 
 import (
 	"cmp"
+	"encoding/json"
+	"slices"
 
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model/nn"
@@ -22,6 +24,8 @@ const (
 	wantedEvaluations = 4
 	// dominantEvalRatio is how many times as long as its training a job may evaluate without a warning.
 	dominantEvalRatio = 3
+	// costlyExample is an evalCost that generation does not reach, but the ranking of many labels does.
+	costlyExample = 3
 )
 
 // evalDemand describes the evaluations that a job would run without a budget. Examples are counted
@@ -90,20 +94,35 @@ func sampleOf(examples, n int) int {
 
 // evalBudget returns the number of examples that the job can evaluate in evalShare of its time.
 func (l *loader) evalBudget() int {
-	// Training reads every token forward and backward. Evaluation reads it forward, and may also
-	// generate a text of about the target's length.
-	var tokens, generated float64
-	for _, pair := range l.train.sample() {
-		tokens += float64(len(pair.Source) + len(pair.Target))
-		if _, maxNew := l.Eval.Objective(0).Request(); maxNew > 0 {
-			generated += float64(len(pair.Target))
-		}
-	}
-	evalCost := (tokens + float64(nn.DecoderCost*generated)) / (2 * tokens)
-
 	// The fit of a head reads its examples only forward.
 	trained := float64(l.Spec.Steps*int64(l.Spec.BatchSize) + int64(l.Spec.FitExamples()/2))
-	return int(trained * evalShare / (1 - evalShare) / evalCost)
+	return int(trained * evalShare / (1 - evalShare) / l.evalCost())
+}
+
+// evalCost returns the time to score an example, relative to the time to train on one.
+func (l *loader) evalCost() float64 {
+	// Training reads every token forward and backward.
+	var trainTokens int
+	for _, pair := range l.train.sample() {
+		trainTokens += 2 * (len(pair.Source) + len(pair.Target))
+	}
+
+	// Evaluation reads it forward, and also ranks every label or generates a text of about the target's
+	// length. An example with several references has a row for each.
+	var evalTokens, scored int
+	set := l.Eval.sample(sampledExamples)
+	for i := range set.Len() {
+		row := set.example(i)
+		choices, maxNew := set.Objective(i).Request()
+		evalTokens += len(row.Source) + len(row.Target) + len(slices.Concat(choices...))
+		if maxNew > 0 {
+			evalTokens += nn.DecoderCost * len(row.Target)
+		}
+	}
+	for _, split := range set.Splits {
+		scored += split.Scored()
+	}
+	return float64(evalTokens*len(l.train.sample())) / float64(trainTokens*scored)
 }
 
 // weighEvaluations sets DominantEvalExamples.
@@ -210,11 +229,14 @@ func (l *loader) scheduleEvaluations() (err error) {
 	return err
 }
 
-// KeepEvalSamples makes the settings evaluate the examples of a run that has started with spec. A
-// longer job could afford more, but its scores would not be comparable with the committed ones.
-func (s *Settings) KeepEvalSamples(spec Spec) {
-	if s.FitEvalSamples {
+// KeepEvalSamples makes the settings evaluate the examples of a run that has started with the stored
+// spec, which may be nil. A longer job could afford more, but its scores would not be comparable with
+// the committed ones.
+func (s *Settings) KeepEvalSamples(stored []byte) {
+	var spec Spec
+	if s.FitEvalSamples && json.Unmarshal(stored, &spec) == nil {
 		s.FitEvalSamples = false
 		s.EvalSample = spec.EvalSample
+		s.SkipUntuned = spec.UntunedTemplate == ""
 	}
 }

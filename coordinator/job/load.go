@@ -290,9 +290,15 @@ func (l *loader) specifyEvaluation() error {
 	return nil
 }
 
-// skipUntuned applies Settings.SkipUntuned.
+// skipUntuned applies Settings.SkipUntuned. It also skips a baseline with costly examples, unless the
+// budget affords both it and the score of the result.
 func (l *loader) skipUntuned() error {
-	if l.settings.SkipUntuned {
+	budgeted := l.Untuned != nil && l.settings.FitEvalSamples
+	tooCostly := budgeted && l.evalCost() > costlyExample && l.evalBudget() < l.Untuned.Len()+l.Eval.Len()
+	if tooCostly {
+		l.logger.Info("skipping the untuned baseline, which would exceed the job's budget for evaluation")
+	}
+	if tooCostly || l.settings.SkipUntuned {
 		l.Untuned = nil
 		l.UntunedSample = nil
 		l.Spec.UntunedTemplate = ""

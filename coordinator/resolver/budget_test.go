@@ -11,6 +11,7 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/resolver"
 	"github.com/dptune/dpt/internal/testutil"
+	"github.com/dptune/dpt/model/modeltest"
 )
 
 // pairs returns a request for the standard recipe on splits of the given sizes.
@@ -101,6 +102,61 @@ func TestEvaluationTakesAQuarterOfTheTime(t *testing.T) {
 	}
 }
 
+// classes returns a request to rank the given number of labels with the model's own head.
+func classes(t *testing.T, labels int) resolver.Request {
+	dir := t.TempDir()
+	for split, n := range map[string]int{"train": 640, "val": 3000} {
+		rows := []byte("text,label\n")
+		for i := range n {
+			rows = fmt.Appendf(rows, "%s input number %05d,topic %02d\n", split, i, i%labels)
+		}
+		testutil.WriteFile(t, filepath.Join(dir, split+".csv"), rows)
+	}
+	columns := &resolver.Columns{Text: []string{"text"}, Label: "label"}
+	request := resolver.Request{Model: modeltest.Dir(t), Data: dir, Columns: columns, Steps: 10_000}
+	request.Head = "lm"
+	return request
+}
+
+func TestBudgetCountsEveryRankedLabel(t *testing.T) {
+	few := load(t, loadSettings(t, classes(t, 2)))
+	_, examples := few.EvalWorkload()
+	assert.Greater(t, examples, int64(30_000))
+	assert.NotNil(t, few.Untuned)
+
+	s := loadSettings(t, classes(t, 64))
+	many := load(t, s)
+	_, examples = many.EvalWorkload()
+	assert.Less(t, examples, int64(6000))
+	assert.Nil(t, many.Untuned)
+
+	require.NoError(t, s.Extend(many.Spec, many.Spec.Steps, 100_000, 0))
+	assert.NotNil(t, load(t, s).Untuned, "a new job of that length")
+	s.KeepEvalSamples(many.Spec.Canonical())
+	assert.NoError(t, job.CheckResume(many.Spec.Canonical(), load(t, s).Spec))
+}
+
+func TestBudgetCountsTheRowsThatAreEvaluated(t *testing.T) {
+	sampleWith := func(row func(i int) string) int {
+		request := pairs(t, map[string]int{"train": 64})
+		request.Steps = 3000
+		rows := "source,target\n"
+		for i := range 3000 {
+			rows += row(i)
+		}
+		testutil.WriteFile(t, filepath.Join(request.Data, "val.csv"), []byte(rows))
+		_, examples := load(t, loadSettings(t, request)).EvalWorkload()
+		return int(examples)
+	}
+
+	plain := sampleWith(func(i int) string { return fmt.Sprintf("input number %05d,b\n", i) })
+	long := sampleWith(func(i int) string { return fmt.Sprintf("%060d,b\n", i) })
+	assert.Less(t, long, plain*2/3, "longer rows than in training")
+
+	references := sampleWith(func(i int) string { return fmt.Sprintf("input number %05d,%d\n", i/5, i%5) })
+	assert.Less(t, references, plain*11/10, "five rows for each input")
+}
+
 func TestMaxEvalSamples(t *testing.T) {
 	request := pairs(t, map[string]int{"train": 20, "val": 300})
 	request.Steps = 2
@@ -134,11 +190,11 @@ func TestExtendedJobKeepsItsSample(t *testing.T) {
 	require.Positive(t, first.EvalSample)
 
 	repeated := s
-	repeated.KeepEvalSamples(first)
+	repeated.KeepEvalSamples(first.Canonical())
 	assert.Equal(t, first, load(t, repeated).Spec)
 
 	require.NoError(t, s.Extend(first, first.Steps, 5000, 0))
-	s.KeepEvalSamples(first)
+	s.KeepEvalSamples(first.Canonical())
 	assert.NoError(t, job.CheckResume(first.Canonical(), load(t, s).Spec))
 }
 

@@ -22,6 +22,7 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/modeltest"
@@ -352,6 +353,49 @@ func TestReplicasExtendAFinishedJob(t *testing.T) {
 		c.change = resume
 	}
 	assert.Equal(t, want.StateDigest, got.res.StateDigest)
+}
+
+// A longer job could afford a larger sample, so only the log knows that of an extended one.
+func TestNewReplicaJoinsAnExtendedJob(t *testing.T) {
+	s := settings()
+	s.Data = t.TempDir()
+	s.Task = "pairs"
+	rows := []byte("source,target\n")
+	for i := range 3000 {
+		rows = fmt.Appendf(rows, "%d,b\n", i)
+	}
+	testutil.WriteFile(t, filepath.Join(s.Data, "train.csv"), rows)
+	testutil.WriteFile(t, filepath.Join(s.Data, "val.csv"), rows)
+	s.EvalEvery = 0
+	s.EvalCount = 10
+	s.FitEvalSamples = true
+
+	replicas := []string{"a", "b", "c"}
+	c := newReplicaSet(t, s, replicas...)
+	c.change = func(cfg *coordinator.Config) { cfg.Resume = true }
+	sampleOf := func(id string) (sample int) {
+		testutil.Eventually(t, "replica "+id+" has the job", func() bool {
+			f, _ := outputs.ReadJobFile(c.members[id].out)
+			return f != nil && f.Settings.Steps == c.settings.Steps
+		})
+		return readJob(t, c.members[id].out).Settings.EvalSample
+	}
+
+	c.settings.Steps = 10_000
+	c.start(replicas...)
+	want := sampleOf("a")
+	require.Positive(t, want)
+	require.Equal(t, want, sampleOf("b"))
+	for _, id := range replicas {
+		c.kill(id)
+	}
+
+	c.settings.Steps = 100_000
+	c.start("a", "b")
+	assert.Equal(t, want, sampleOf("a"))
+	require.NoError(t, os.RemoveAll(c.members["c"].out))
+	c.start("c")
+	assert.Equal(t, want, sampleOf("c"))
 }
 
 // holdLoading makes a coordinator's job load only after release is called.
