@@ -144,9 +144,11 @@ func (o *options) bindRemotely(cmd *cli.Command) {
 	if authenticated && !cmd.Changed("listen") {
 		o.listen = ":" + workerPort
 	}
-	if authenticated && !cmd.Changed("raft-listen") {
+	onlyLocal := cli.Loopback(o.listen) && !isLoopbackName(o.listen) // The peers could not reach raft there.
+	if authenticated && !cmd.Changed("raft-listen") && !onlyLocal {
+		host, _, _ := net.SplitHostPort(o.listen)
 		_, port, _ := net.SplitHostPort(o.raftListen)
-		o.raftListen = ":" + port
+		o.raftListen = net.JoinHostPort(host, port)
 	}
 
 	if isLoopbackName(o.listen) {
