@@ -12,7 +12,7 @@
 #define TABLE dpt_kernels_avx2
 #define NAME "avx2"
 #define AVX2 1
-#define VL 8 // floats in a vector
+#define VL 8      // floats in a vector
 #define VECTORS 2 // tile width
 #include "kernels_impl.h"
 

@@ -12,7 +12,7 @@
 #define TABLE dpt_kernels_avx512
 #define NAME "avx512"
 #define AVX512 1
-#define VL 16 // floats in a vector
+#define VL 16     // floats in a vector
 #define VECTORS 4 // tile width
 #include "kernels_impl.h"
 

@@ -15,7 +15,7 @@
 #else
 #include <emmintrin.h>
 #define NAME "sse2"
-#define FUSED 0 // These CPUs lack fused multiply-add, and emulating it is slow.
+#define FUSED 0   // These CPUs lack fused multiply-add, and emulating it is slow.
 #define VECTORS 2 // tile width
 #endif
 

@@ -31,16 +31,17 @@ INLINE vd madd_double(double a, vd b, vd c) {
 
 // double_tile accumulates sums [DPT_DOUBLE_ROWS, VL] += a·b. It prefetches the next columns of b,
 // and the next rows of the left operand at `ahead`.
-NOINLINE void double_tile(vd sums[][2], const double *a, long lda, const float *b, long ldb, long depth, const float *ahead) {
+NOINLINE void double_tile(vd sums[][2], const double *a, long lda, const float *b, long ldb, long depth,
+                          const float *ahead) {
 	enum { M = DPT_DOUBLE_ROWS, N = 2 };
 	vd s[M][N];
-	EACH_SUM s[i][j] = sums[i][j];
+	EACH_SUM(M, N) s[i][j] = sums[i][j];
 	for (; depth > 0; depth--, a++, b += ldb, ahead += M) {
 		__builtin_prefetch(b + 32, 0, 2);
 		__builtin_prefetch(ahead, 0, 2);
-		EACH_SUM s[i][j] = madd_double(a[i * lda], widen(b + j * VL / 2), s[i][j]);
+		EACH_SUM(M, N) s[i][j] = madd_double(a[i * lda], widen(b + j * VL / 2), s[i][j]);
 	}
-	EACH_SUM sums[i][j] = s[i][j];
+	EACH_SUM(M, N) sums[i][j] = s[i][j];
 }
 
 static void matmul_double(float *c, const float *a, const float *b, long rows, long depth, long cols, double *left) {
@@ -80,20 +81,22 @@ static void matmul_double(float *c, const float *a, const float *b, long rows, l
 enum { FLOAT64_ROWS = 4, FLOAT64_LANES = VL / 2 };
 
 // float64_tile sets c [FLOAT64_ROWS, VL] = a·b. The rows of b and c have n elements.
-INLINE void float64_tile(double *c, const double *a, long row_stride, long col_stride, const double *b, long depth, long n) {
+INLINE void float64_tile(double *c, const double *a, long row_stride, long col_stride, const double *b, long depth,
+                         long n) {
 	enum { M = FLOAT64_ROWS, N = 2 };
 	typedef double unaligned __attribute__((vector_size(4 * VL), aligned(8), may_alias));
 	vd sums[M][N] = {0};
 	for (; depth > 0; depth--, a += col_stride, b += n) {
-		EACH_SUM {
+		EACH_SUM(M, N) {
 			vd product = a[i * row_stride] * *(const unaligned *)(b + j * FLOAT64_LANES);
 			sums[i][j] += product;
 		}
 	}
-	EACH_SUM *(unaligned *)(c + i * n + j * FLOAT64_LANES) = sums[i][j];
+	EACH_SUM(M, N) *(unaligned *)(c + i * n + j * FLOAT64_LANES) = sums[i][j];
 }
 
-static void matmul_float64(double *c, const double *a, long row_stride, long col_stride, const double *b, long m, long k, long n) {
+static void matmul_float64(double *c, const double *a, long row_stride, long col_stride, const double *b, long m,
+                           long k, long n) {
 	long tiled_rows = m - m % FLOAT64_ROWS, tiled_cols = n - n % VL;
 	for (long i = 0; i < tiled_rows; i += FLOAT64_ROWS)
 		for (long j = 0; j < tiled_cols; j += VL)

@@ -3,7 +3,12 @@
 // vectorizes, which is why they select values with masks instead of branches.
 
 // BITS reinterprets x as the type T of the same size. Clang rejects a nested use.
-#define BITS(T, x) (((union { __typeof__(x) from; T to; }){x}).to)
+#define PUN(From, To) \
+	union { \
+		From from; \
+		To to; \
+	}
+#define BITS(T, x) (((PUN(__typeof__(x), T)){x}).to)
 
 // sqrtv is correctly rounded. A loop over sqrt would not be vectorized, because of errno.
 INLINE vf sqrtv(vf x) {
@@ -109,7 +114,7 @@ static void divide_fixed(float *restrict dst, const uint64_t *restrict words, lo
 }
 
 static void add_columns(int32_t *restrict sum, const int32_t *restrict columns, const int32_t *restrict weights,
-		long rows, long cols) {
+                        long rows, long cols) {
 	for (long j = 0; j < cols; j++)
 		for (long i = 0; i < rows; i++) sum[i] += (uint32_t)weights[j] * columns[j * rows + i];
 }

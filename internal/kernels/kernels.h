@@ -32,7 +32,7 @@ typedef struct {
 
 enum {
 	DPT_COPY, // y = x
-	DPT_ADD, // y += x
+	DPT_ADD,  // y += x
 	DPT_ZERO,
 	DPT_SCALE, // y *= s
 	DPT_NORM,
@@ -64,7 +64,7 @@ typedef struct {
 	int op;
 	long cols, heads;
 	dpt_mat y, y2, x, x2;
-	dpt_mat r; // [rows, 1] or [rows, heads], float32
+	dpt_mat r;     // [rows, 1] or [rows, heads], float32
 	dpt_bits bits; // optional; p may be NULL
 	const float *weight, *bias;
 	const int32_t *ids;
@@ -166,7 +166,8 @@ typedef struct {
 	void (*pack)(const dpt_layout *to, void *dst, const float *w, long ld, long first, long last);
 	// This function sets dst(at+i, j) = src(i0+j, j0+i) for i < rows and all j. It leaves padding
 	// untouched, and the dtypes must match.
-	void (*transpose_packed)(const dpt_layout *from, const void *src, long i0, long j0, long rows, const dpt_layout *to, void *dst, long at);
+	void (*transpose_packed)(const dpt_layout *from, const void *src, long i0, long j0, long rows, const dpt_layout *to,
+	                         void *dst, long at);
 	// The native matmuls are indexed by the dtype of x, and NULL if the CPU lacks it. Results are
 	// independent of the row count.
 	void (*matmul[2])(const dpt_matmul *p, long rows, long cols);
@@ -178,7 +179,8 @@ typedef struct {
 	// This function sets c [m,n] = a·b with float64 sums. scratch holds DPT_DOUBLE_ROWS·k doubles.
 	void (*matmul_double)(float *c, const float *a, const float *b, long m, long k, long n, double *scratch);
 	// This function sets c [m,n] = a·b without fusing. Element (i, l) of a is at i·row_stride + l·col_stride.
-	void (*matmul_float64)(double *c, const double *a, long row_stride, long col_stride, const double *b, long m, long k, long n);
+	void (*matmul_float64)(double *c, const double *a, long row_stride, long col_stride, const double *b, long m,
+	                       long k, long n);
 	// Loops in host.go documents the host's loops over parameters.
 	bool (*all_finite)(const float *x, long n);
 	void (*adamw)(float *params, float *first, float *second, const float *grad, long n, dpt_adamw k);
@@ -194,7 +196,7 @@ typedef struct {
 } dpt_kernels;
 
 static inline void dpt_pack_run(const dpt_kernels *k, const dpt_layout *to, void *dst, const float *w, long ld,
-		long first, long last) {
+                                long first, long last) {
 	k->pack(to, dst, w, ld, first, last);
 }
 

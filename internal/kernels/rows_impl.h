@@ -166,7 +166,8 @@ INLINE void gated_gelu(const dpt_rows *a, long i) {
 
 // y [2·cols] from the gradient x [cols] and the forward input x2 [2·cols].
 INLINE void gated_gelu_backward(const dpt_rows *a, long i) {
-	row dy = at(&a->x, i, 0), x = at(&a->x2, i, 0), up = at(&a->x2, i, a->cols), dx = at(&a->y, i, 0), dup = at(&a->y, i, a->cols);
+	row dy = at(&a->x, i, 0), x = at(&a->x2, i, 0), up = at(&a->x2, i, a->cols), dx = at(&a->y, i, 0),
+		dup = at(&a->y, i, a->cols);
 	EACH(a->cols) {
 		vf v = load(x, j, m), d = load(dy, j, m), u = load(up, j, m);
 		vf s = sigmoidv(GELU_SCALE * madd(GELU_CUBIC * v * v, v, v));
@@ -187,7 +188,8 @@ INLINE void gated_silu(const dpt_rows *a, long i) {
 
 // y [2·cols] from the gradient x [cols] and the forward input x2 [2·cols].
 INLINE void gated_silu_backward(const dpt_rows *a, long i) {
-	row dy = at(&a->x, i, 0), x = at(&a->x2, i, 0), up = at(&a->x2, i, a->cols), dx = at(&a->y, i, 0), dup = at(&a->y, i, a->cols);
+	row dy = at(&a->x, i, 0), x = at(&a->x2, i, 0), up = at(&a->x2, i, a->cols), dx = at(&a->y, i, 0),
+		dup = at(&a->y, i, a->cols);
 	EACH(a->cols) {
 		vf v = load(x, j, m), d = load(dy, j, m), u = load(up, j, m);
 		vf s = sigmoidv(v);
@@ -320,7 +322,9 @@ INLINE void each_row(const dpt_rows *a, long from, long to) {
 		case DPT_CROSS_ENTROPY: cross_entropy(a, i); break;
 		case DPT_CROSS_ENTROPY_BACKWARD: cross_entropy_backward(a, i); break;
 		case DPT_MERGE_ATTENTION: merge_attention(a, i); break;
-		case DPT_EMBED: copy(at(&a->y, i, 0), a->ids[i] >= 0 ? at(&a->x, a->ids[i], 0) : at(&a->x2, ~a->ids[i], 0), a->cols); break;
+		case DPT_EMBED:
+			copy(at(&a->y, i, 0), a->ids[i] >= 0 ? at(&a->x, a->ids[i], 0) : at(&a->x2, ~a->ids[i], 0), a->cols);
+			break;
 		case DPT_GATHER: copy(at(&a->y, i, 0), at(&a->x, a->ids[i], 0), a->cols); break;
 		case DPT_SCATTER: copy(at(&a->y, a->ids[i], 0), at(&a->x, i, 0), a->cols); break;
 		case DPT_ARGMAX: a->out[i] = argmax(at(&a->x, i, 0), a->cols); break;

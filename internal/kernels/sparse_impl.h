@@ -105,8 +105,7 @@ INLINE void add_strip(matmul_memory *x, long n, const float *w, long depth, cons
 		prefetch_strip(weight_row(w, x->sorted[i + AHEAD], dt), depth);
 		UNROLL
 		for (int j = 0; j < STRIP; j += VL)
-			if (j < cols)
-				storef(sums, j, VL, madd(splat(e.x), load_weights(w, depth, e, j, dt), loadf(sums, j, VL)));
+			if (j < cols) storef(sums, j, VL, madd(splat(e.x), load_weights(w, depth, e, j, dt), loadf(sums, j, VL)));
 	}
 }
 
@@ -121,7 +120,8 @@ static void sparse(const dpt_matmul *p, const long *index, long rows, long n, lo
 			add_strip(x, n, column(p->w, depth, j), depth, STRIP, DPT_F32);
 		else
 			add_strip(x, n, column(p->w, depth, j), depth, cols - j, p->dt);
-		for (long i = 0; i < rows; i++) store_sums(at(&p->y, index[i], j), x->strip + i * STRIP, least(STRIP, cols - j), p->add);
+		for (long i = 0; i < rows; i++)
+			store_sums(at(&p->y, index[i], j), x->strip + i * STRIP, least(STRIP, cols - j), p->add);
 	}
 }
 
@@ -149,7 +149,8 @@ static void matmul_f32(const dpt_matmul *p, long rows, long cols) {
 }
 
 // dot_strip adds `cols` terms to each of n dot products of x->strip and w.
-INLINE void dot_strip(matmul_memory *x, const nonzero *list, long n, const float *w, long depth, const long cols, const int dt) {
+INLINE void dot_strip(matmul_memory *x, const nonzero *list, long n, const float *w, long depth, const long cols,
+                      const int dt) {
 	for (long i = 0; i < n; i++) {
 		row_sum s = x->dots[i];
 		const float *dy = x->strip + list[i].strip;
@@ -184,6 +185,7 @@ static void masked(const dpt_masked *p, long first, long rows, void *scratch) {
 			else
 				dot_strip(x, list, n, column(p->w, depth, c), depth, p->out - c, p->dt);
 		}
-		for (long i = 0; i < n; i++) dx[list[i].strip / STRIP * p->dx.ld + list[i].weights / PANEL] = sum_total(x->dots[i]);
+		for (long i = 0; i < n; i++)
+			dx[list[i].strip / STRIP * p->dx.ld + list[i].weights / PANEL] = sum_total(x->dots[i]);
 	}
 }
