@@ -12,8 +12,8 @@
 #define TABLE dpt_kernels_avx512
 #define NAME "avx512"
 #define AVX512 1
-#define VL 16     // floats in a vector
-#define VECTORS 4 // tile width
+#define VL 16        // floats in a vector
+#define NR_VECTORS 4 // vectors in a row of a microtile
 #include "kernels_impl.h"
 
 #include "target_end.h"

@@ -21,7 +21,7 @@ const dpt_kernels dpt_kernels_avx512bf16 = {0};
 #define NAME "avx512bf16"
 #define AVX512 1
 #define VL 16         // floats in a vector
-#define VECTORS 4     // tile width
+#define NR_VECTORS 4  // vectors in a row of a microtile
 #define HAVE_DPBF16 1 // hardware bfloat16 dot products
 #include "kernels_impl.h"
 

@@ -11,12 +11,12 @@
 #include <arm_neon.h>
 #define NAME "neon"
 #define NEON 1
-#define VECTORS 4 // tile width
+#define NR_VECTORS 4 // vectors in a row of a microtile
 #else
 #include <emmintrin.h>
 #define NAME "sse2"
-#define FUSED 0   // These CPUs lack fused multiply-add, and emulating it is slow.
-#define VECTORS 2 // tile width
+#define FUSED 0      // These CPUs lack fused multiply-add, and emulating it is slow.
+#define NR_VECTORS 2 // vectors in a row of a microtile
 #endif
 
 #define TABLE dpt_kernels_baseline

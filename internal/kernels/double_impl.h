@@ -30,15 +30,15 @@ INLINE vd madd_double(double a, vd b, vd c) {
 }
 
 // double_tile accumulates sums [DPT_DOUBLE_ROWS, VL] += a·b. It prefetches the next columns of b,
-// and the next rows of the left operand at `ahead`.
+// and the next rows of the left operand at prefetch_at.
 NOINLINE void double_tile(vd sums[][2], const double *a, long lda, const float *b, long ldb, long depth,
-                          const float *ahead) {
+                          const float *prefetch_at) {
 	enum { M = DPT_DOUBLE_ROWS, N = 2 };
 	vd s[M][N];
 	EACH_SUM(M, N) s[i][j] = sums[i][j];
-	for (; depth > 0; depth--, a++, b += ldb, ahead += M) {
+	for (; depth > 0; depth--, a++, b += ldb, prefetch_at += M) {
 		__builtin_prefetch(b + 32, 0, 2);
-		__builtin_prefetch(ahead, 0, 2);
+		__builtin_prefetch(prefetch_at, 0, 2);
 		EACH_SUM(M, N) s[i][j] = madd_double(a[i * lda], widen(b + j * VL / 2), s[i][j]);
 	}
 	EACH_SUM(M, N) sums[i][j] = s[i][j];
@@ -46,7 +46,7 @@ NOINLINE void double_tile(vd sums[][2], const double *a, long lda, const float *
 
 static void matmul_double(float *c, const float *a, const float *b, long rows, long depth, long cols, double *left) {
 	for (long first = 0; first < rows; first += DPT_DOUBLE_ROWS) {
-		long n = least(DPT_DOUBLE_ROWS, rows - first);
+		long n = min(DPT_DOUBLE_ROWS, rows - first);
 		for (long i = 0; i < n * depth; i++) left[i] = a[i];
 		memset(left + n * depth, 0, (DPT_DOUBLE_ROWS - n) * depth * sizeof *left);
 		a += n * depth;

@@ -47,11 +47,11 @@ static void adamw(float *params, float *first, float *second, const float *grad,
 // transpose_floats only moves bits, so it serves integers too. A partial tile repeats its last row.
 static void transpose_floats(float *dst, const float *src, long rows, long cols) {
 	for (long first = 0; first < rows; first += VL) {
-		long n = least(VL, rows - first);
+		long n = min(VL, rows - first);
 		EACH(cols) {
 			vu tile[VL];
 			UNROLL
-			for (int i = 0; i < VL; i++) tile[i] = (vu)loadf(src + (first + least(i, n - 1)) * cols, j, m);
+			for (int i = 0; i < VL; i++) tile[i] = (vu)loadf(src + (first + min(i, n - 1)) * cols, j, m);
 			transpose(tile);
 			for (long i = 0; i < m; i++) storef(dst + (j + i) * rows, first, n, (vf)tile[i]);
 		}

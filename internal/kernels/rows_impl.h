@@ -52,7 +52,7 @@ INLINE void layer_norm(const dpt_rows *a, long i) {
 	}
 	float mean = sum_total(sum) / (float)n;
 	EACH(n) {
-		vf v = blend(lanes(m), load(c, j, m) - mean, splat(0));
+		vf v = blend(lane_mask(m), load(c, j, m) - mean, splat(0));
 		store(c, j, m, v);
 		sum_madd(&squares, v, v);
 	}
@@ -208,23 +208,23 @@ INLINE float element(row r, long j) {
 
 static float maximum(row x, long n) {
 	vf best = splat(-INFINITY);
-	EACH(n) best = maxv(blend(lanes(m), load(x, j, m), splat(-INFINITY)), best);
-	return maxlane(best);
+	EACH(n) best = maxv(blend(lane_mask(m), load(x, j, m), splat(-INFINITY)), best);
+	return max_of_lanes(best);
 }
 
 // r = log Σ exp(x), y = r − x[id].
 INLINE void cross_entropy(const dpt_rows *a, long i) {
 	row x = at(&a->x, i, 0), y = at(&a->y, i, 0);
-	float top = maximum(x, a->cols);
+	float max = maximum(x, a->cols);
 	double sum = 0;
 	for (long b = 0; b < a->cols; b += 1024) { // Sum in blocks to limit rounding error.
 		long n = a->cols - b < 1024 ? a->cols - b : 1024;
 		row part = at(&a->x, i, b);
 		row_sum s = {0};
-		EACH(n) sum_add(&s, blend(lanes(m), expv(load(part, j, m) - top), splat(0)));
+		EACH(n) sum_add(&s, blend(lane_mask(m), expv(load(part, j, m) - max), splat(0)));
 		sum += sum_total(s);
 	}
-	double lse = top + log_double(sum);
+	double lse = max + log_double(sum);
 	((float *)a->r.p)[i * a->r.ld] = (float)lse;
 	store(y, 0, 1, splat((float)(lse - element(x, a->ids[i]))));
 }
@@ -252,11 +252,11 @@ NOINLINE void merge_attention(const dpt_rows *a, long i) {
 	float *lse = (float *)a->r.p + i * a->r.ld;
 	long d = a->cols / a->heads;
 	EACH(a->heads) {
-		vf own = loadf(lse, j, m), other = load(at(&a->x2, i, 0), j, m), top = maxv(own, other);
-		own = blend(own - top < NEGLIGIBLE, splat(0), expv(own - top));
-		other = blend(other - top < NEGLIGIBLE, splat(0), expv(other - top));
+		vf own = loadf(lse, j, m), other = load(at(&a->x2, i, 0), j, m), max = maxv(own, other);
+		own = blend(own - max < NEGLIGIBLE, splat(0), expv(own - max));
+		other = blend(other - max < NEGLIGIBLE, splat(0), expv(other - max));
 		vf sum = own + other;
-		storef(lse, j, m, top + logv(sum));
+		storef(lse, j, m, max + logv(sum));
 		own /= sum, other /= sum;
 		for (long l = 0; l < m; l++) mix(at(&a->y, i, (j + l) * d), at(&a->x, i, (j + l) * d), d, own[l], other[l]);
 	}
@@ -268,16 +268,16 @@ NOINLINE void copy(row y, row x, long n) {
 
 static int32_t argmax(row x, long n) {
 	long best = 0;
-	float top = element(x, 0);
+	float max = element(x, 0);
 	for (long b = 0; b < n; b += VL) { // Skip vectors that cannot change the maximum.
 		long m = n - b < VL ? n - b : VL;
-		vf v = blend(lanes(m), load(x, b, m), splat(-INFINITY));
-		if (b && !lane_bits((v > top) | (v != v))) continue;
+		vf v = blend(lane_mask(m), load(x, b, m), splat(-INFINITY));
+		if (b && !lane_bits((v > max) | (v != v))) continue;
 		for (long l = b; l < b + m; l++) {
 			float f = element(x, l);
 			if (f != f) return -1;
-			if (f > top) {
-				top = f;
+			if (f > max) {
+				max = f;
 				best = l;
 			}
 		}

@@ -5,15 +5,15 @@
 // cache. Whether a row is sparse, and its summation order, depend only on that row.
 
 #define STRIP 64
-#define SPARSE_DEPTH 16384 // the longest sparse row
-#define SPARSE_TERMS 512   // maximum nonzeros per row, which bounds the rounding error
-#define SPARSE_SHARE 6     // at most 1/SPARSE_SHARE of a sparse row is nonzero
-#define AHEAD 24           // prefetch distance in list entries
-#define DOTS 4096          // dot products in progress at a time
+#define SPARSE_DEPTH 16384   // the longest sparse row
+#define SPARSE_TERMS 512     // maximum nonzeros per row, which bounds the rounding error
+#define SPARSE_SHARE 6       // at most 1/SPARSE_SHARE of a sparse row is nonzero
+#define PREFETCH_DISTANCE 24 // prefetch distance in list entries
+#define DOTS 4096            // dot products in progress at a time
 
 // nonzero is an element of a batch. Its position is stored as two offsets in floats.
 typedef struct {
-	uint32_t weights; // column · PANEL
+	uint32_t weights; // column · NR
 	uint32_t strip;   // row · STRIP
 	float x;
 } nonzero;
@@ -23,13 +23,13 @@ typedef struct {
 	dense_memory dense;
 	float strip[DPT_MATMUL_ROWS * STRIP];
 	row_sum dots[DOTS];
-	uint32_t place[SPARSE_DEPTH + 1];
-	nonzero listed[DPT_MATMUL_ROWS * SPARSE_TERMS], sorted[DPT_MATMUL_ROWS * SPARSE_TERMS + AHEAD];
+	uint32_t offsets[SPARSE_DEPTH + 1];
+	nonzero listed[DPT_MATMUL_ROWS * SPARSE_TERMS], sorted[DPT_MATMUL_ROWS * SPARSE_TERMS + PREFETCH_DISTANCE];
 } matmul_memory;
 
 // too_dense reports whether a row has too many nonzeros, n, in its first `seen` columns.
 INLINE int too_dense(long n, long seen, long depth) {
-	return depth < 64 || depth > SPARSE_DEPTH || n > SPARSE_TERMS || n * SPARSE_SHARE > least(depth, seen + 192);
+	return depth < 64 || depth > SPARSE_DEPTH || n > SPARSE_TERMS || n * SPARSE_SHARE > min(depth, seen + 192);
 }
 
 // nonzero_bits has a bit set for each nonzero among n ≤ 64 floats.
@@ -48,7 +48,7 @@ static long list_row(nonzero *list, long i, const float *x, long depth) {
 		if (too_dense(n + __builtin_popcountll(bits), k + 64, depth)) return -1;
 		for (; bits; bits &= bits - 1) {
 			long col = k + __builtin_ctzll(bits);
-			list[n++] = (nonzero){col * PANEL, i * STRIP, x[col]};
+			list[n++] = (nonzero){col * NR, i * STRIP, x[col]};
 		}
 	}
 	return n;
@@ -63,34 +63,32 @@ static long list_mask(nonzero *list, const dpt_masked *p, long first, long i) {
 		if (p->in - k < 64) bits &= (1ull << (p->in - k)) - 1;
 		n += __builtin_popcountll(bits);
 		if (too_dense(n, p->in, p->in)) return -1;
-		for (; list && bits; bits &= bits - 1) *list++ = (nonzero){(k + __builtin_ctzll(bits)) * PANEL, i * STRIP, 0};
+		for (; list && bits; bits &= bits - 1) *list++ = (nonzero){(k + __builtin_ctzll(bits)) * NR, i * STRIP, 0};
 	}
 	return n;
 }
 
 // sort_nonzeros is a counting sort of n listed nonzeros by column.
 static void sort_nonzeros(matmul_memory *x, long n, long depth) {
-	memset(x->place, 0, (depth + 1) * sizeof *x->place);
-	for (long i = 0; i < n; i++) x->place[x->listed[i].weights / PANEL + 1]++;
-	for (long k = 0; k < depth; k++) x->place[k + 1] += x->place[k];
-	for (long i = 0; i < n; i++) x->sorted[x->place[x->listed[i].weights / PANEL]++] = x->listed[i];
-	memset(x->sorted + n, 0, AHEAD * sizeof *x->sorted);
+	memset(x->offsets, 0, (depth + 1) * sizeof *x->offsets);
+	for (long i = 0; i < n; i++) x->offsets[x->listed[i].weights / NR + 1]++;
+	for (long k = 0; k < depth; k++) x->offsets[k + 1] += x->offsets[k];
+	for (long i = 0; i < n; i++) x->sorted[x->offsets[x->listed[i].weights / NR]++] = x->listed[i];
+	memset(x->sorted + n, 0, PREFETCH_DISTANCE * sizeof *x->sorted);
 }
 
 // column is the address of column j of packed weights with `depth` words per column.
-INLINE const float *column(const float *w, long depth, unsigned long j) {
-	return w + j / PANEL * depth * PANEL + j % PANEL;
-}
+INLINE const float *column(const float *w, long depth, unsigned long j) { return w + j / NR * depth * NR + j % NR; }
 
 // weight_row is the address of the row of w that a nonzero multiplies.
 INLINE const float *weight_row(const float *w, nonzero e, const int dt) {
-	return w + (dt == DPT_BF16 ? e.weights / (2 * PANEL) * PANEL : e.weights);
+	return w + (dt == DPT_BF16 ? e.weights / (2 * NR) * NR : e.weights);
 }
 
 // load_weights loads VL columns of that row, starting at column j.
 INLINE vf load_weights(const float *w, long depth, nonzero e, int j, const int dt) {
 	vf v = loadf(column(weight_row(w, e, dt), depth, j), 0, VL);
-	return dt == DPT_BF16 ? unpair(v, e.weights / PANEL % 2) : v;
+	return dt == DPT_BF16 ? unpair(v, e.weights / NR % 2) : v;
 }
 
 INLINE void prefetch_strip(const float *w, long depth) {
@@ -102,7 +100,7 @@ INLINE void add_strip(matmul_memory *x, long n, const float *w, long depth, cons
 	for (long i = 0; i < n; i++) {
 		nonzero e = x->sorted[i];
 		float *sums = x->strip + e.strip;
-		prefetch_strip(weight_row(w, x->sorted[i + AHEAD], dt), depth);
+		prefetch_strip(weight_row(w, x->sorted[i + PREFETCH_DISTANCE], dt), depth);
 		UNROLL
 		for (int j = 0; j < STRIP; j += VL)
 			if (j < cols) storef(sums, j, VL, madd(splat(e.x), load_weights(w, depth, e, j, dt), loadf(sums, j, VL)));
@@ -121,7 +119,7 @@ static void sparse(const dpt_matmul *p, const long *index, long rows, long n, lo
 		else
 			add_strip(x, n, column(p->w, depth, j), depth, cols - j, p->dt);
 		for (long i = 0; i < rows; i++)
-			store_sums(at(&p->y, index[i], j), x->strip + i * STRIP, least(STRIP, cols - j), p->add);
+			store_sums(at(&p->y, index[i], j), x->strip + i * STRIP, min(STRIP, cols - j), p->add);
 	}
 }
 
@@ -154,7 +152,7 @@ INLINE void dot_strip(matmul_memory *x, const nonzero *list, long n, const float
 	for (long i = 0; i < n; i++) {
 		row_sum s = x->dots[i];
 		const float *dy = x->strip + list[i].strip;
-		prefetch_strip(weight_row(w, list[i + AHEAD], dt), depth);
+		prefetch_strip(weight_row(w, list[i + PREFETCH_DISTANCE], dt), depth);
 		UNROLL
 		for (int j = 0; j < STRIP; j += VL)
 			if (j < cols) sum_madd(&s, loadf(dy, j, VL), load_weights(w, depth, list[i], j, dt));
@@ -176,7 +174,7 @@ static void masked(const dpt_masked *p, long first, long rows, void *scratch) {
 	if (listed) sort_nonzeros(x, listed, p->in);
 	for (long done = 0; done < listed; done += DOTS) {
 		const nonzero *list = x->sorted + done;
-		long n = least(DOTS, listed - done);
+		long n = min(DOTS, listed - done);
 		memset(x->dots, 0, n * sizeof *x->dots);
 		for (long c = 0; c < p->out; c += STRIP) {
 			pack_panel((uint32_t *)x->strip, STRIP, &p->dy, first, rows, c, p->out - c, 0);
@@ -186,6 +184,6 @@ static void masked(const dpt_masked *p, long first, long rows, void *scratch) {
 				dot_strip(x, list, n, column(p->w, depth, c), depth, p->out - c, p->dt);
 		}
 		for (long i = 0; i < n; i++)
-			dx[list[i].strip / STRIP * p->dx.ld + list[i].weights / PANEL] = sum_total(x->dots[i]);
+			dx[list[i].strip / STRIP * p->dx.ld + list[i].weights / NR] = sum_total(x->dots[i]);
 	}
 }

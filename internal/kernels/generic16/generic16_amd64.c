@@ -14,7 +14,7 @@
 #define TABLE dpt_kernels_generic16
 #define NAME "generic16"
 #define VL 16
-#define VECTORS 4                                       // tile width
+#define NR_VECTORS 4                                    // vectors in a row of a microtile
 #define INLINE static __attribute__((noinline, unused)) // Only the compile time matters here.
 #define UNROLL
 #include "kernels_impl.h"

@@ -48,7 +48,7 @@ type weightGradientTask struct {
 	args C.dpt_weight_gradient
 }
 
-const weightRows = 96 // WG_ROWS
+const weightRows = 96 // WG_MC
 
 // LinearWeightGradient implements engine.Trainer.
 func (e *gradientOps) LinearWeightGradient(dw, dy, x engine.Tensor) {
