@@ -151,7 +151,8 @@ typedef struct {
 	// Columns [from, to), at most 64 of them; scratch holds prompt_rows*64 floats.
 	void (*embed_backward)(const dpt_embed_backward *a, long from, long to, void *scratch);
 	// Part s*heads + h is head h of segment s.
-	void (*attention)(const dpt_attn *a, long part, void *scratch);
+	void (*attention_forward)(const dpt_attn *a, long part, void *scratch);
+	void (*attention_backward)(const dpt_attn *a, long part, void *scratch);
 	// Bytes of scratch memory, 64-byte aligned, for segments of at most that many queries and keys.
 	size_t (*attention_scratch)(const dpt_attn *a, long queries, long keys);
 	// Gradients of weights: see train_impl.h. Part i of weight_gradient is rows 96·i to 96·(i+1)

@@ -6,7 +6,7 @@ package cpu
 //
 // static void dpt_attention_run(const dpt_kernels *k, const dpt_attn *a, long part,
 //		void *scratch) {
-//	k->attention(a, part, scratch);
+//	(a->backward ? k->attention_backward : k->attention_forward)(a, part, scratch);
 // }
 //
 // static size_t dpt_attention_scratch(const dpt_kernels *k, const dpt_attn *a,
