@@ -22,6 +22,7 @@ cross-test:
   - &kernels [model/engine/cpu/**, model/internal/**, internal/kernels/**]
   - [internal/gauss/**, model/adapter/**, model/llama/**, model/nn/**, model/optim/**, model/prompt/**]
   - [allreduce/**, worker/**, model/t5/**, model/tiny/**]
+  - [model/*.go, cmd/internal/commands/rootcmd/bf16_test.go, coordinator/resolver/**]
 darwin-vet: &platform
   - *build
   - *kernels

@@ -3,12 +3,17 @@
 package model
 
 import (
+	"bytes"
+	"log/slog"
 	"math"
 	"math/rand/v2"
+	"path"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"golang.org/x/sys/cpu"
 
 	"github.com/dptune/dpt/internal/testutil"
 )
@@ -60,4 +65,24 @@ func TestBF16AtT5Base(t *testing.T) {
 	d := math.Abs(losses[1]-losses[0]) / losses[0]
 	assert.LessOrEqualf(t, d, 0.01, "loss %v in bfloat16, want %v within 1%%", losses[1], losses[0])
 	assert.GreaterOrEqualf(t, cosine, 0.999, "cosine %v between the gradients, want 0.999 or more", cosine)
+}
+
+func TestBF16WarnsWhereItIsSlower(t *testing.T) {
+	const warning = "bf16 is slower than f32"
+	load := func(opt Options) (log, kernels string) {
+		var buffer bytes.Buffer
+		opt.Device = CPU
+		opt.Logger = slog.New(slog.NewTextHandler(&buffer, nil))
+		b := openWith(t, goldenDir, opt)
+		return buffer.String(), path.Base(b.Numerics())
+	}
+
+	log, kernels := load(Options{DType: bf16})
+	mayBeFaster := kernels == "amx" || kernels == "avx512bf16" && !cpu.X86.HasAMXTile
+	assert.Equal(t, !mayBeFaster, strings.Contains(log, warning), "kernels %s, log %q", kernels, log)
+
+	log, _ = load(Options{})
+	assert.NotContains(t, log, warning, "in float32")
+	log, _ = load(Options{JobNumerics: "cpu/bf16/0"})
+	assert.NotContains(t, log, warning, "a worker that follows its job has no choice")
 }

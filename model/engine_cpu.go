@@ -3,12 +3,15 @@
 package model
 
 import (
+	"github.com/dptune/dpt/internal/kernels"
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/engine/cpu"
 )
 
 // withoutCPU is appended to messages in builds without the cpu engine.
 const withoutCPU = ""
+
+func supportsAMX() bool { return kernels.SupportsAMX() }
 
 func cpuEngines() []builtin {
 	return []builtin{{name: "cpu", dtypes: []string{f32, bf16},

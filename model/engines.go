@@ -14,7 +14,8 @@ import (
 
 const auto = "auto"
 
-// cudaEngine is the name of the only engine on which bfloat16 is known to be faster.
+// cudaEngine is the name of the only engine that defaults to bfloat16. On CPUs, float32 lets any
+// machines share a job.
 const cudaEngine = "cuda"
 
 // Data types of matmul operands.
@@ -51,6 +52,18 @@ func Engines() []string {
 // DTypes returns the valid values of Options.DType other than "auto". Not every engine supports all
 // of them.
 func DTypes() []string { return []string{f32, bf16} }
+
+// SupportsAMX reports whether the cpu engine can use Intel's Advanced Matrix Extensions on this
+// machine, which make bfloat16 much faster than float32. A sandbox may still forbid them.
+func SupportsAMX() bool { return supportsAMX() }
+
+// warnIfSlowBF16 warns if the user has chosen bfloat16 where it is known to be slower than float32.
+func warnIfSlowBF16(e engine.Engine, o Options) {
+	cpu, ok := e.(interface{ SlowBF16() string })
+	if ok && o.DType == bf16 && cpu.SlowBF16() != "" {
+		o.logger().Warn("bf16 is slower than f32 on this machine; use the default dtype", "reason", cpu.SlowBF16())
+	}
+}
 
 // EngineError reports that loading failed because of the engine or its device, and not because of
 // the model's files.

@@ -228,6 +228,8 @@ func newBackbone(name string, arch nn.Architecture, w nn.Weights, opt Options) (
 		return nil, err
 	}
 
+	warnIfSlowBF16(eng, opt)
+
 	device, _ := eng.(engine.Accelerator)
 	options.Device = device
 	if opt.Wrap != nil {

@@ -148,6 +148,9 @@ func (w *worker) openBackbone(path string) error {
 	w.Logger.Info("backbone loaded", "model", tiny.NameOf(path), "engine", b.EngineName(),
 		"d_model", b.Base().Dim, "digest", ids.Digest(b.Digest()).Short(),
 		"seconds", time.Since(began).Round(time.Millisecond).Seconds())
+	if w.Loaded != nil {
+		w.Loaded(path, b.Numerics())
+	}
 	return nil
 }
 

@@ -87,8 +87,8 @@ INLINE void add_key_gradients(const attn_head *h, const attn_memory *x, const at
 		long width = min(NR, h->padded_d - j);
 		pack_panel(x->q_panel, width, &a->q, first, b->rows, h->query_col + j, a->d - j, paired);
 		pack_panel(x->dout_panel, width, &a->dout, first, b->rows, h->query_col + j, a->d - j, paired);
-		gemm(paired, b->keys, width, depth, ds, 1, x->ld, x->q_panel, width, x->dk + j, h->padded_d, add);
-		gemm(paired, b->keys, width, depth, p, 1, x->ld, x->dout_panel, width, x->dv + j, h->padded_d,
+		gemm(x->mode, b->keys, width, depth, ds, 1, x->ld, x->q_panel, width, x->dk + j, h->padded_d, add);
+		gemm(x->mode, b->keys, width, depth, p, 1, x->ld, x->dout_panel, width, x->dv + j, h->padded_d,
 		     add || a->shared);
 	}
 }
@@ -132,6 +132,7 @@ static void attention_backward(const dpt_attn *a, long part, void *scratch) {
 		memset(x.dv, 0, 4 * h.padded_keys * h.padded_d);
 	}
 
+	if (x.mode.amx) amx_begin();
 	for (long first = 0; first < h.queries; first += x.br) {
 		const attn_block b = block_of(&h, first, x.br);
 		backward_scores(&h, &x, &b);
@@ -148,5 +149,7 @@ static void attention_backward(const dpt_attn *a, long part, void *scratch) {
 		prefetch_key_gradients(&h, &b);
 		add_key_gradients(&h, &x, &b);
 	}
+	if (x.mode.amx) amx_end();
+
 	store_key_gradients(&h, &x);
 }

@@ -60,6 +60,7 @@ static void attention_forward(const dpt_attn *a, long part, void *scratch) {
 	attn_layout(&x, scratch, a, h.queries, h.keys);
 	if (a->bias) expand_bias(x.bias, h);
 
+	if (x.mode.amx) amx_begin();
 	prefetch_forward(&h, 0, x.br);
 	for (long first = 0; first < h.queries; first += x.br) {
 		const attn_block b = block_of(&h, first, x.br);
@@ -77,4 +78,5 @@ static void attention_forward(const dpt_attn *a, long part, void *scratch) {
 		for (long r = 0; r < b.rows; r++)
 			store_scaled(query_row(&h, &a->out, first + r), x.o + r * h.padded_d, a->d, 1 / sums[r]);
 	}
+	if (x.mode.amx) amx_end();
 }

@@ -2,11 +2,15 @@
 
 #include "kernels.h"
 
-// GCC 10 and Clang 9 added these instructions. With an older compiler the table is empty, and such
-// CPUs use the AVX-512 kernels.
+// This file defines two tables, which share all kernels but their matmuls: one for AVX-512 BF16, and
+// one for the CPUs that also have AMX.
+//
+// GCC 10 and Clang 9 added AVX-512 BF16. With an older compiler both tables are empty, and such CPUs
+// use the AVX-512 kernels.
 #if defined(__clang__) ? __clang_major__ < 9 : __GNUC__ < 10
 
 const dpt_kernels dpt_kernels_avx512bf16 = {0};
+const dpt_kernels dpt_kernels_amx = {0};
 
 #else
 
@@ -18,11 +22,13 @@ const dpt_kernels dpt_kernels_avx512bf16 = {0};
 #include "target_begin.h"
 
 #define TABLE dpt_kernels_avx512bf16
+#define AMX_TABLE dpt_kernels_amx
 #define NAME "avx512bf16"
 #define AVX512 1
 #define VL 16         // floats in a vector
 #define NR_VECTORS 4  // vectors in a row of a microtile
 #define HAVE_DPBF16 1 // hardware bfloat16 dot products
+#define INSTRUCTIONS "instructions.h"
 #include "kernels_impl.h"
 
 #include "target_end.h"

@@ -1,5 +1,5 @@
-// Matmul with float64 accumulators for the prompt graphs, included by kernels_impl.h. The product
-// of two floats is exact in float64, so fusing does not change the result.
+// Matmul with float64 accumulators for the prompt graphs. The product of two floats is exact in
+// float64, so fusing does not change the result.
 
 typedef double vd __attribute__((vector_size(4 * VL)));
 

@@ -1,6 +1,6 @@
-// These are the host's loops over parameters, included by kernels_impl.h. Loops in host.go documents
-// them, and host_portable.go explains the arithmetic. Most are plain loops that the compiler
-// vectorizes, which is why they select values with masks instead of branches.
+// These are the host's loops over parameters. Loops in host.go documents them, and host_portable.go
+// explains the arithmetic. Most are plain loops that the compiler vectorizes, which is why they
+// select values with masks instead of branches.
 
 // BITS reinterprets x as the type T of the same size. Clang rejects a nested use.
 #define PUN(From, To) \

@@ -90,6 +90,7 @@ typedef struct {
 	const long *segments; // per segment: first query, queries, first key, keys, offset
 	int causal, backward;
 	int shared; // backward adds the gradients of both k and v to dk
+	bool amx;   // that of the dpt_kernels
 } dpt_attn;
 
 // dpt_weight_gradient is dw [out,in] += dyᵀ·x over n rows; dw is float32.
@@ -97,6 +98,7 @@ typedef struct {
 	dpt_mat dw, dy, x;
 	long out, in, n;
 	int bf16; // operands may be rounded to bfloat16
+	bool amx; // that of the dpt_kernels
 } dpt_weight_gradient;
 
 // dpt_norm_weight_gradient is dg [1,·] += Σ dy∘x·r over n rows; dg and r are float32.
@@ -113,7 +115,7 @@ typedef struct {
 #define DPT_DOUBLE_ROWS 4
 
 // dpt_matmul describes y = x·w or y += x·w for weights w packed in consecutive panels. If x is
-// bfloat16, so is w, and the rows of x are zero-padded to an even length. If only w is bfloat16, the
+// bfloat16, so is w, x.ld is even, and the rows of x are zero-padded to an even length. If only w is bfloat16, the
 // result is bitwise identical to that of the same values in float32. Accumulation is in float32.
 typedef struct {
 	dpt_mat y, x;
@@ -147,6 +149,7 @@ typedef struct {
 typedef struct {
 	const char *name;
 	int fused; // whether multiply-adds round once
+	bool amx;  // whether bfloat16 matmuls run on AMX, which needs the operating system's permission
 	void (*rows)(const dpt_rows *a, long from, long to);
 	// Columns [from, to), at most 64 of them; scratch holds prompt_rows*64 floats.
 	void (*embed_backward)(const dpt_embed_backward *a, long from, long to, void *scratch);
@@ -173,6 +176,7 @@ typedef struct {
 	// independent of the row count.
 	void (*matmul[2])(const dpt_matmul *p, long rows, long cols);
 	size_t matmul_scratch;
+	long mr; // the rows that the fastest of them computes at a time
 	// masked computes at most DPT_MATMUL_ROWS rows, except those for which mask_is_dense is true.
 	void (*masked)(const dpt_masked *p, long first, long rows, void *scratch);
 	bool (*mask_is_dense)(const dpt_masked *p, long row);

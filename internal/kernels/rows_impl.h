@@ -1,4 +1,4 @@
-// Row-wise ops; part of kernels_impl.h.
+// Row-wise ops.
 
 // norm_row normalizes x, which is head h of row i. A head has a->cols columns.
 INLINE void norm_row(const dpt_rows *a, long i, long h, row x) {

@@ -1,6 +1,7 @@
 // This file has attention's softmax over one row of scores, and its gradient.
 //
-// The parameters paired and biased are constants after inlining, so the loops do not test them.
+// The flags paired and biased are the same for a whole row, so the compiler moves their tests out of
+// the loops.
 
 // exp_score approximates eˣ like expv, within 2e-7, or 3e-6 for bfloat16 results.
 INLINE vf exp_score(vf x, const int paired) {

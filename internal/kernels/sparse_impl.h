@@ -1,4 +1,4 @@
-// Matmuls that skip the zeros of a ReLU, included by native_impl.h.
+// Matmuls that skip the zeros of a ReLU.
 //
 // Most ReLU outputs of a trained T5 are zero. The nonzeros of a batch of rows are sorted by column,
 // so only the needed weights are read, once, while STRIP columns of the dense operand stay in the

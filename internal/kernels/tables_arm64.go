@@ -5,3 +5,5 @@ package kernels
 import "unsafe"
 
 func wideTables() []unsafe.Pointer { return nil }
+func amxTable() unsafe.Pointer     { return nil }
+func requestAMX() bool             { return false }

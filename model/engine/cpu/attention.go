@@ -124,6 +124,7 @@ func (e *attentionOps) attention(args C.dpt_attn, seg engine.Segments) {
 	t := &e.attn
 	t.e = e
 	t.args = args
+	t.args.amx = e.kernels.amx
 	e.reserve(int(C.dpt_attention_scratch(e.kernels, &t.args, C.long(s.QMax), C.long(s.KMax))))
 	e.run(s.Len()*int(args.heads), 8*s.Work*int(args.heads*args.d), t)
 	t.args = C.dpt_attn{}

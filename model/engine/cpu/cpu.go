@@ -8,6 +8,9 @@ import "C"
 
 import (
 	"fmt"
+	"unsafe"
+
+	syscpu "golang.org/x/sys/cpu"
 
 	"github.com/dptune/dpt/internal/kernels"
 	"github.com/dptune/dpt/model/engine"
@@ -18,10 +21,26 @@ type Options struct {
 	Threads int  // 0 or less means one per CPU that Go may use; results do not depend on it
 	BF16    bool // bfloat16 mode
 
-	// kernels selects among the supported instruction sets, fastest first. Only tests set it.
-	kernels int
+	// kernels, if set, replaces the fastest of the supported tables. Only tests set it.
+	kernels unsafe.Pointer
 	// backend, if set, replaces the matmul implementation. Only tests set it.
 	backend func(*executor) backend
+}
+
+// tables returns the kernels that this machine supports in the dtype, fastest first.
+func (opt Options) tables() []unsafe.Pointer {
+	if opt.BF16 {
+		return kernels.BF16Tables()
+	}
+	return kernels.Tables()
+}
+
+// table returns the kernels to use.
+func (opt Options) table() unsafe.Pointer {
+	if opt.kernels != nil {
+		return opt.kernels
+	}
+	return opt.tables()[0]
 }
 
 // Engine implements engine.Trainer by composing one component for each group of ops.
@@ -37,8 +56,8 @@ type Engine struct {
 
 var _ engine.Trainer = (*Engine)(nil)
 
-// New returns an engine that uses the CPU's widest vectors. It fails, naming the op, if the kernels
-// do not pass their known-answer test.
+// New returns an engine that uses the CPU's widest vectors, and in bfloat16 its matrix units. It
+// fails, naming the op, if the kernels do not pass their known-answer test.
 func New(opt Options) (engine.Engine, error) {
 	if err := selfTest(opt); err != nil {
 		return nil, err
@@ -51,7 +70,7 @@ func open(opt Options) *Engine {
 		opt.backend = newNative
 	}
 
-	exec := newExecutor((*C.dpt_kernels)(kernels.Tables()[opt.kernels]), opt)
+	exec := newExecutor((*C.dpt_kernels)(opt.table()), opt)
 	return &Engine{
 		executor:     exec,
 		weightStore:  weightStore{exec.memory},
@@ -76,6 +95,21 @@ func (e *Engine) Numerics() string {
 		class += "/nofma"
 	}
 	return class + e.backend.numerics()
+}
+
+// SlowBF16 returns the reason why this engine is in bfloat16 but known to be slower than in float32, or
+// an empty string.
+func (e *Engine) SlowBF16() string {
+	switch {
+	case !e.bf16 || bool(e.kernels.amx):
+		return ""
+	case e.kernels.matmul[bf16] == nil:
+		return "this build has no bfloat16 instructions for this CPU"
+	case syscpu.X86.HasAMXTile: // Of the CPUs with AVX-512 BF16, only these were measured.
+		return "AMX is disabled; it needs Linux 5.16 or later, and a sandbox must allow arch_prctl"
+	default:
+		return ""
+	}
 }
 
 // Memory reports the engine's allocations outside the Go heap.

@@ -30,9 +30,9 @@ const (
 
 // eachMode runs f for every supported instruction set and dtype.
 func eachMode(t *testing.T, f func(t *testing.T, opt Options)) {
-	for i := range kernels.Tables() {
-		for _, b := range []bool{false, true} {
-			opt := Options{BF16: b, kernels: i}
+	for _, b := range []bool{false, true} {
+		for _, table := range (Options{BF16: b}).tables() {
+			opt := Options{BF16: b, kernels: table}
 			e := open(opt)
 			name := e.kernelsName() + "/" + e.dtype()
 			e.Close()
@@ -41,9 +41,11 @@ func eachMode(t *testing.T, f func(t *testing.T, opt Options)) {
 	}
 }
 
+func isFastest(opt Options) bool { return opt.kernels == opt.tables()[0] }
+
 // extendedUnlessFastest leaves all but the fastest instruction set to the extended tests.
 func extendedUnlessFastest(t *testing.T, opt Options) {
-	if opt.kernels > 0 {
+	if !isFastest(opt) {
 		testutil.Extended(t)
 	}
 }
@@ -154,8 +156,8 @@ func TestFunctions(t *testing.T) {
 	}
 
 	y := make([]float32, len(x))
-	for i := range kernels.Tables() {
-		e := open(Options{Threads: 1, kernels: i})
+	for _, table := range kernels.Tables() {
+		e := open(Options{Threads: 1, kernels: table})
 		worst := func(f func(float64) float64) (worst float64) {
 			for i, v := range x {
 				want := f(float64(v))
@@ -216,8 +218,8 @@ func TestFunctions(t *testing.T) {
 
 // TestAttentionScratch checks that the scratch size also covers shorter segments.
 func TestAttentionScratch(t *testing.T) {
-	for i := range kernels.Tables() {
-		e := open(Options{Threads: 1, kernels: i})
+	for _, table := range kernels.Tables() {
+		e := open(Options{Threads: 1, kernels: table})
 		defer e.Close()
 
 		for _, d := range []int{4, 16, 24, 64, 256} {

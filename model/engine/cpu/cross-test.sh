@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Check the known answers and the training digest with GCC and Clang: natively on every instruction
-# set of this x86-64 CPU, as generic 16-lane vectors, and on NEON under qemu-user.
+# set of this x86-64 CPU, as generic 16-lane vectors, and on NEON under qemu-user. Also run the tests
+# of bfloat16 on each set of kernels.
 # Debian packages: clang, gcc-aarch64-linux-gnu, libc6-dev-arm64-cross and qemu-user.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")"
@@ -23,6 +24,7 @@ CC=gcc check -exec 'env GODEBUG=cpu.avx512f=off' # The prompt graphs use only th
 CC=gcc check_worker -exec 'env GODEBUG=cpu.avx512f=off'
 CC=gcc check -tags generic16
 CC=clang check -tags generic16
+CC=gcc ./bf16-test.sh
 export GOARCH=arm64
 CC='clang --target=aarch64-linux-gnu' check -exec qemu-aarch64
 export CC=aarch64-linux-gnu-gcc

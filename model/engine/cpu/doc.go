@@ -8,6 +8,9 @@
 // pass transposes the packed weights and caches a bounded amount of them. Sparse float32 rows, such
 // as ReLU outputs, skip their zeros (sparse_impl.h).
 //
+// In bfloat16 mode, a CPU with AMX computes linear layers, attention and weight gradients in blocks of
+// 32 by 32 (amx_impl.h).
+//
 // # Precision
 //
 // In bfloat16 mode, narrow tensors are bfloat16, and so are packed weights if the CPU can multiply

@@ -84,7 +84,7 @@ func TestPanelRows(t *testing.T) {
 		for _, s := range [][2]int{
 			{130, 96}, {33, 65}, {640, 512}, {20000, 256},
 		} { // The last shape is transposed in two parts.
-			if s[0] > 1000 && (opt.kernels > 0 || opt.BF16) && !testutil.IsExtended() {
+			if s[0] > 1000 && (!isFastest(opt) || opt.BF16) && !testutil.IsExtended() {
 				continue
 			}
 
@@ -286,6 +286,48 @@ func TestMaskedRows(t *testing.T) {
 
 		for i := range rows {
 			assert.Equalf(t, run(e, i, 1), got[i*in:][:in], "row %d depends on its neighbors", i)
+		}
+	})
+}
+
+// TestMatmulAtBlockEdges multiplies small integers, whose sums are exact in every mode. The sizes lie
+// around those of AMX's tiles and blocks. Rows of bfloat16 with an odd stride start within a word.
+func TestMatmulAtBlockEdges(t *testing.T) {
+	r := rand.New(rand.NewPCG(1, 2))
+	integers := func(n int) []float32 {
+		x := make([]float32, n)
+		for i := range x {
+			x[i] = float32(r.IntN(9) - 4)
+		}
+		return x
+	}
+
+	eachMode(t, func(t *testing.T, opt Options) {
+		e := open(opt)
+		defer e.Close()
+
+		sizes := []int{1, 15, 16, 17, 32, 33, 48, 66}
+		for i := range 2 * len(sizes) * len(sizes) {
+			rows, in, out := sizes[i%len(sizes)], sizes[i/len(sizes)%len(sizes)], sizes[r.IntN(len(sizes))]
+			stride := in + i/(len(sizes)*len(sizes))
+			weights, inputs := integers(out*in), integers(rows*stride)
+
+			want := make([]float32, rows*out)
+			for j := range want {
+				for k := range in {
+					want[j] += inputs[j/out*stride+k] * weights[j%out*in+k]
+				}
+			}
+
+			ws := e.NewWorkspace()
+			x := ws.Tensor(engine.Narrow, rows, stride)
+			y := ws.Tensor(engine.Wide, rows, out)
+			w := must(e.NewLinear(engine.LinearSpec{In: in, Weights: [][]float32{weights}}))
+			e.Upload(x, inputs)
+			e.LinearForward(y, ws.View(x, 0, rows, 0, in), w)
+			got := make([]float32, len(want))
+			require.NoError(t, e.DownloadFloat32(got, y))
+			require.Equalf(t, want, got, "%d×%d with stride %d, times %d×%d", rows, in, stride, in, out)
 		}
 	})
 }

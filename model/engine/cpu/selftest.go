@@ -75,7 +75,7 @@ func selfTest(opt Options) error {
 		}
 		return nil
 	}
-	return cmp.Or(run(Options{kernels: opt.kernels}, checkKnownAnswers), run(opt, checkIntegerMatmul))
+	return cmp.Or(run(Options{kernels: opt.table()}, checkKnownAnswers), run(opt, checkIntegerMatmul))
 }
 
 func checkKnownAnswers(e *Engine) error {

@@ -69,6 +69,7 @@ func (e *gradientOps) LinearWeightGradient(dw, dy, x engine.Tensor) {
 
 	if e.bf16 {
 		t.args.bf16 = 1
+		t.args.amx = e.kernels.amx
 	}
 	e.run((dw.Rows()+weightRows-1)/weightRows, 2*x.Rows()*dw.Rows()*dw.Cols(), t)
 	t.args = C.dpt_weight_gradient{}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/localworkers"
 	"github.com/dptune/dpt/cmd/internal/status/progress"
 	"github.com/dptune/dpt/coordinator"
@@ -20,6 +21,7 @@ import (
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/coordinator/resolver"
 	"github.com/dptune/dpt/internal/sysmem"
+	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/worker/launch"
 )
 
@@ -134,8 +136,23 @@ func (o *options) serve(
 	sysmem.LimitHeap()
 
 	if o.local {
+		o.suggestAMX(cfg)
 		runWorker := localworkers.Runner(ctx, cfg.Nodes, &o.devices, o.credentials, log, std.Err)
 		return launch.Run(ctx, launch.Config{Config: *cfg, RunWorker: runWorker})
 	}
 	return coordinator.Run(ctx, *cfg)
+}
+
+// suggestAMX speaks for the local workers, whose own logs are quiet. It does so only before the first
+// step, because a job that has begun keeps its dtype.
+func (o *options) suggestAMX(cfg *coordinator.Config) {
+	next := cfg.Observer.JobStarted
+	cfg.Observer.JobStarted = func(spec job.Spec, step ids.Step) {
+		if options := o.devices.Options(0); step == 0 && options.Device == model.CPU {
+			flags.SuggestAMX(cfg.Logger, options, spec.Model)
+		}
+		if next != nil {
+			next(spec, step)
+		}
+	}
 }

@@ -251,6 +251,11 @@ func (f *workerFlags) run(
 		Listener: listener, Advertise: advertise, Readvertise: readvertise, Model: modelDir,
 		Stay: f.stay, WaitTimeout: f.waitTimeout, Waited: f.waiting.Elapsed(),
 		Cache: f.modelCache(logger), SlowDownload: func(path string) { logger.Warn(slowDownloadAdvice(path)) },
+		Loaded: func(path, numerics string) {
+			if strings.HasPrefix(numerics, "cpu/f32/") {
+				flags.SuggestAMX(logger, options, path)
+			}
+		},
 		Options: options, Version: cli.Version(), Logger: logger, Observer: joinObserver{observer, &f.joined},
 		Credentials: worker.Credentials{
 			Coordinator:     secure.CoordinatorCredentials(),
