@@ -22,7 +22,7 @@ func guideBlocks(t *testing.T) (blocks []string) {
 	for _, match := range regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllStringSubmatch(string(readme), -1) {
 		blocks = append(blocks, match[1])
 	}
-	require.Len(t, blocks, 6)
+	require.Len(t, blocks, 7)
 	return blocks
 }
 
@@ -56,13 +56,14 @@ func TestGuideTrainsReCoRDOnFourGPUs(t *testing.T) {
 
 func TestAdditionsOfTheGuide(t *testing.T) {
 	blocks := guideBlocks(t)
-	file, flags, data, workers, extension := blocks[0], blocks[1], blocks[2], blocks[3], blocks[4]
+	file, flags, data, workers, amx, extension := blocks[0], blocks[1], blocks[2], blocks[3], blocks[4], blocks[5]
 	file = strings.ReplaceAll(file, "REGISTRY/", "")
 	file = strings.ReplaceAll(file, "deploy/record", "deploy/base")
 
-	objects := render(t, overlay(t, file+flags+workers+extension+data))
+	objects := render(t, overlay(t, file+flags+workers+amx+extension+data))
 	checkObjects(t, objects)
 	assert.EqualValues(t, 3, *workersOf(t, objects).Parallelism)
+	assert.Contains(t, workersOf(t, objects).Template.Spec.Containers[0].Command, "--dtype=bf16")
 	for _, pod := range allPods(objects) {
 		if pod.Labels[roleLabel] == "coordinator" {
 			assert.Subset(t, commandOf(pod), []string{"--text-column=text", "--resume", "--steps=20000"})
@@ -71,7 +72,7 @@ func TestAdditionsOfTheGuide(t *testing.T) {
 }
 
 func TestSweepOfTheGuide(t *testing.T) {
-	objects := render(t, overlay(t, strings.ReplaceAll(guideBlocks(t)[5], "REGISTRY/", "")))
+	objects := render(t, overlay(t, strings.ReplaceAll(guideBlocks(t)[6], "REGISTRY/", "")))
 	checkObjects(t, objects)
 	command := commandOf(allPods(objects)[0])
 	assert.Subset(t, command, []string{"--out=/data/sweep", "--model=google-t5/t5-small", "--seeds=1,2"})

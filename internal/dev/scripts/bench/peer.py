@@ -1,8 +1,10 @@
 """Benchmarks training steps of dpt and PyTorch on published checkpoints, and updates their tables.
 
     python peer.py ../../../../bin/dpt SUPERGLUE_DIR
+    python peer.py ../../../../bin/dpt SUPERGLUE_DIR --best-dtype
 
-Run it on an idle machine. docs/results/speed.md describes the method.
+Run it on an idle machine, and --best-dtype on one with AMX. docs/results/speed.md describes
+the method.
 """
 
 import argparse
@@ -24,21 +26,26 @@ import sections
 from parity import reference
 
 T5, SMOLLM = "google-t5/t5-small", "HuggingFaceTB/SmolLM2-135M-Instruct"
+T5_BASE, FLAN_T5 = "google-t5/t5-base", "google/flan-t5-small"
 METHODS = {"dpt": "DPT", "lora": "LoRA", "ft": "Full fine-tuning"}
-TASKS = {"wic": "WiC", "rte": "RTE", "boolq": "BoolQ"}
+TASKS = {"wic": "WiC", "rte": "RTE", "boolq": "BoolQ", "record": "ReCoRD"}
 CASES = [(T5, "dpt", "wic"), (T5, "dpt", "rte"), (T5, "dpt", "boolq"), (T5, "lora", "rte"), (T5, "ft", "rte"),
          (SMOLLM, "lora", "wic")]
+# These cases also have a batch size.
+BEST_DTYPE_CASES = [(T5, "dpt", "rte", 16), (T5, "dpt", "record", 8), (T5_BASE, "dpt", "record", 4),
+                    (FLAN_T5, "lora", "rte", 16), (T5, "ft", "rte", 16)]
 WARMUP = 1
 IGNORED = -100  # Transformers computes no loss for this label.
 
 
-def run_dpt(args, job):
+def run_dpt(args, job, dtype="f32"):
     """Returns the job's settings, and the seconds and the (source, target) tokens of each step."""
     steps = WARMUP + args.steps
     with tempfile.TemporaryDirectory() as out:
         # The job is longer than the measurement, so that its last commit is not measured.
         subprocess.run([args.dpt, "train", *job, f"--steps={steps + 1}", "--eval-every=-1", "--engine=cpu",
-                        f"--threads={args.threads}", "--quiet", f"--out={out}"], check=True, stdout=subprocess.DEVNULL)
+                        f"--dtype={dtype}", f"--threads={args.threads}", "--quiet", f"--out={out}"],
+                       check=True, stdout=subprocess.DEVNULL)
         settings = json.loads(pathlib.Path(out, "job.json").read_text())["settings"]
         lines = pathlib.Path(out, "metrics.jsonl").read_text().splitlines()
 
@@ -63,10 +70,10 @@ def causal_loss(model, pairs):
     return torch.nn.functional.cross_entropy(logits[:, :-1].flatten(0, 1), labels.flatten())
 
 
-def run_pytorch(name, method, settings, batches):
+def run_pytorch(name, method, settings, batches, dtype=torch.float32):
     """Returns the seconds of each step, with as many trainable parameters as dpt has."""
-    loader = transformers.AutoModelForSeq2SeqLM if name == T5 else transformers.AutoModelForCausalLM
-    model = loader.from_pretrained(name, dtype=torch.float32, use_cache=False).requires_grad_(method == "ft")
+    loader = transformers.AutoModelForCausalLM if name == SMOLLM else transformers.AutoModelForSeq2SeqLM
+    model = loader.from_pretrained(name, dtype=torch.float32, use_cache=False).to(dtype).requires_grad_(method == "ft")
     factors = []
     if method == "lora":
         model = peft.get_peft_model(model, peft.LoraConfig(r=8))
@@ -82,7 +89,7 @@ def run_pytorch(name, method, settings, batches):
     for pairs in batches:
         began = time.perf_counter()
         prompt = reference.product(*factors) if factors else None
-        loss = reference.forward(model, prompt, pairs).loss if name == T5 else causal_loss(model, pairs)
+        loss = causal_loss(model, pairs) if name == SMOLLM else reference.forward(model, prompt, pairs).loss
         loss.backward()
         torch.nn.utils.clip_grad_norm_(parameters, 1)
         optimizer.step()
@@ -113,18 +120,46 @@ def measure(args, name, method, task):
     return row
 
 
+def measure_best_dtype(args, name, method, task, batch):
+    """Measures both systems in both dtypes, and compares the faster dtype of each."""
+    job = [f"--model={name}", f"--method={method}", f"--data={args.superglue}", f"--task={task}",
+           f"--batch-size={batch}"]
+    settings, our_f32, batches = run_dpt(args, job)
+    _, our_bf16, _ = run_dpt(args, job, "bf16")
+    their_f32 = run_pytorch(name, method, settings, batches)
+    run_pytorch(name, method, settings, batches, torch.bfloat16)  # oneDNN compiles a kernel for each new shape.
+    their_bf16 = run_pytorch(name, method, settings, batches, torch.bfloat16)
+
+    ours = [statistics.mean(seconds[WARMUP:]) for seconds in (our_f32, our_bf16)]
+    theirs = [statistics.mean(seconds[WARMUP:]) for seconds in (their_f32, their_bf16)]
+    row = [name.split("/")[1], METHODS[method], TASKS[task], batch, *(f"{mean:.2f}" for mean in ours + theirs),
+           f"{min(theirs) / min(ours):.1f}×"]
+    print(row, flush=True)
+    return row
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__.split("\n\n")[0])
     parser.add_argument("dpt", help="run this dpt program")
     parser.add_argument("superglue", help="read SuperGLUE from this directory")
     parser.add_argument("--steps", type=int, default=8, help="measure this many steps per case")
     parser.add_argument("--threads", type=int, default=2, help="give each system this many threads")
+    parser.add_argument("--best-dtype", action="store_true", help="compare the faster of float32 and bfloat16")
     args = parser.parse_args()
 
     configure_pytorch(args.threads)
-    rows = [measure(args, *case) for case in CASES]
-    sections.write_table("steps", ["Model", "Method", "Task", "dpt, s", "PyTorch, s", "Speedup"], rows)
-    sections.write("steps-setup", f"{datetime.date.today()}, {sections.cpu()}, {args.threads} threads, "
+    if args.best_dtype:
+        section = "best-dtype"
+        header = ["Model", "Method", "Task", "Batch", "dpt, f32", "dpt, bf16", "PyTorch, f32", "PyTorch, bf16",
+                  "Speedup"]
+        rows = [measure_best_dtype(args, *case) for case in BEST_DTYPE_CASES]
+    else:
+        section = "steps"
+        header = ["Model", "Method", "Task", "dpt, s", "PyTorch, s", "Speedup"]
+        rows = [measure(args, *case) for case in CASES]
+
+    sections.write_table(section, header, rows)
+    sections.write(f"{section}-setup", f"{datetime.date.today()}, {sections.cpu()}, {args.threads} threads, "
                    f"means of {args.steps} steps.\nPyTorch {torch.__version__}, Transformers "
                    f"{transformers.__version__}, PEFT {peft.__version__}.")
 
