@@ -1,7 +1,6 @@
 package fsm
 
 import (
-	"math"
 	"slices"
 
 	"github.com/dptune/dpt/coordinator/ids"
@@ -11,9 +10,7 @@ import (
 // winner is evaluated on the whole split. So is the state of step 0, if it was one of them. The result
 // is the best of all states that have been evaluated there, which after an extension include the
 // previous result. Otherwise the noise of a sample could replace a good adapter with a worse one.
-//
-// Until an extension ends, only a lead beyond that noise replaces the previous result. Never replacing
-// it would withhold all progress of an extension that is stopped, or that diverges near its end.
+// For the same reason, the previous result remains until an extension has ended.
 
 // Best is the state with the highest evaluation score. Ties go to the lower loss, because a metric
 // over few examples often plateaus while the loss still falls.
@@ -44,7 +41,7 @@ func BestIndex(evaluations []Evaluation) int {
 	w := evaluations[winner]
 	result := bestOnMostExamples(evaluations[:winner+1])
 	precedesExtension := evaluations[result].Examples > w.Examples
-	if w.Sample != nil || precedesExtension && !w.clearlyBeats(evaluations[result]) {
+	if w.Sample != nil || precedesExtension {
 		return result
 	}
 	return winner
@@ -61,12 +58,6 @@ func bestOnMostExamples(evaluations []Evaluation) int {
 		}
 	}
 	return best
-}
-
-// clearlyBeats reports whether e, an evaluation of a sample, leads by more than two standard errors.
-// That of a percentage of n examples is at most 50/√n.
-func (e Evaluation) clearlyBeats(other Evaluation) bool {
-	return e.Score-other.Selection().Score > 100/math.Sqrt(float64(e.Examples))
 }
 
 // winnerIndex returns the index of the best periodic evaluation, or -1 if there is none.

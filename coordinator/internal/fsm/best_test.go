@@ -105,23 +105,21 @@ func TestExtensionMustBeatThePreviousResultOnTheWholeSplit(t *testing.T) {
 	}
 }
 
-func TestUnfinishedExtensionNeedsAClearLeadOnTheSample(t *testing.T) {
+func TestUnfinishedExtensionKeepsThePreviousResult(t *testing.T) {
 	m := startedWithBlob(t)
 	mustApply(t, m, withBlob(step(1, 1)), onSample(1, 20), onWholeSplit(1, 30, 20), finish())
-	mustApply(t, m, resumption(m, job(4, 1)))
+	mustApply(t, m, resumption(m, job(3, 1)))
 
-	// The noise of a sample of four examples is 50 points.
 	for _, next := range []struct {
 		step  int64
 		score float64
-		want  int64
-	}{{2, 40, 1}, {3, 70, 1}, {4, 71, 4}} {
+	}{{2, 40}, {3, 100}} {
 		mustApply(t, m, withBlob(step(1, next.step)), onSample(next.step, next.score))
 		m = restored(t, m)
-		assert.Equal(t, blob(next.want), m.Best().Blob, "step %d", next.step)
+		assert.Equal(t, blob(1), m.Best().Blob, "step %d", next.step)
 		assert.Equal(t, blob(next.step), m.Incomplete().Blob, "step %d", next.step)
 	}
 
-	mustApply(t, m, onWholeSplit(4, 29, 71), finish())
-	assert.Equal(t, blob(1), m.Best().Blob, "the whole split still decides")
+	mustApply(t, m, onWholeSplit(3, 31, 100), finish())
+	assert.Equal(t, blob(3), m.Best().Blob, "the whole split decides")
 }
