@@ -66,6 +66,8 @@ type Config struct {
 	// AcceptJob, if not nil, reports whether the first job that the client sees is the intended one.
 	// It receives the ID that the job had before it was ever resumed.
 	AcceptJob func(id string) bool
+	// AnyJob makes the client follow whichever job has the address. It suits only a display.
+	AnyJob bool
 	// Timeout limits one unary request to one replica. The default is 15 seconds.
 	Timeout time.Duration
 	// RetryTimeout is how long to retry while no leader is available. The default is 3 seconds.

@@ -22,7 +22,7 @@ func (c *Client) checkJob(response any) error {
 	case interface{ GetJobId() string }:
 		id = ids.OriginalID(r.GetJobId())
 	}
-	if id == "" { // The job has not started, or the response is not about it.
+	if id == "" || c.cfg.AnyJob { // There is no ID before the job has started, or if the response is not about it.
 		return nil
 	}
 

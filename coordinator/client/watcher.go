@@ -134,19 +134,15 @@ func (w *Watcher) watchStream(ctx context.Context, jobs coordpb.JobServiceClient
 // Job returns the last reported state of the job, or nil before the first update.
 func (w *Watcher) Job() *coordpb.Job { return w.job }
 
-// Follow retries Watch until the job ends, the in-process coordinator stops, or ctx is done. It
-// returns true if it has stopped because of [ErrOtherJob] instead.
-func (w *Watcher) Follow(ctx context.Context, jobs coordpb.JobServiceClient) (replaced bool) {
+// Follow retries Watch until the job ends, the in-process coordinator stops, or ctx is done.
+func (w *Watcher) Follow(ctx context.Context, jobs coordpb.JobServiceClient) {
 	for {
 		err := w.Watch(ctx, jobs)
-		if errors.Is(err, ErrOtherJob) {
-			return true
-		}
 		if err == nil || status.Code(err) == codes.Canceled || ctx.Err() != nil {
-			return false
+			return
 		}
 		if sleep.For(ctx, 200*time.Millisecond) != nil { // Wait for the election.
-			return false
+			return
 		}
 	}
 }

@@ -139,7 +139,7 @@ func (x *JobStatus) GetVersion() string {
 type Job struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Id          string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`                                      // It changes when the job is resumed or extended, and is empty before it starts.
-	Name        string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`                                  // The run's directory. Only a reader of several runs sets it, to tell them apart.
+	Name        string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`                                  // The run's directory. Only a sweep or a reader of several runs sets it.
 	Status      string                 `protobuf:"bytes,3,opt,name=status,proto3" json:"status,omitempty"`                              // pending, running, finished or failed
 	Reason      string                 `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`                              // Why the job failed or stopped early.
 	Step        int64                  `protobuf:"varint,5,opt,name=step,proto3" json:"step,omitempty"`                                 // Committed steps.

@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"path/filepath"
 	"time"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
@@ -79,6 +80,9 @@ func (srv *Server) job() (j *coordpb.Job) {
 		}
 	})
 	j.InSweep = srv.opts.InSweep
+	if j.InSweep {
+		j.Name = filepath.Base(srv.opts.Out)
+	}
 	if cache.InputsUnreadable.Load() { // The user may believe that the job has trained on the current files.
 		if j.Reason != "" {
 			j.Reason += "; "

@@ -66,11 +66,7 @@ func Dashboard() *cli.Command {
 			return err
 		}
 
-		// The page of an address would pass for that of its new job. A directory's page names its run.
-		if err := page.Retain(ctx); err != nil && f.Dir == "" {
-			return err
-		}
-		<-ctx.Done()
+		page.Retain(ctx)
 		return nil
 	}
 
@@ -97,7 +93,7 @@ func connectDashboard(ctx context.Context, cmd *cli.Command, f *flags.Coordinato
 		return err
 	}
 
-	c, err := f.Connect(cmd, client.Config{})
+	c, err := f.Connect(cmd, client.Config{AnyJob: f.Dir == ""})
 	if err != nil {
 		return err
 	}

@@ -50,6 +50,7 @@ func Status() *cli.Command {
 		var cfg client.Config
 		if watch {
 			cfg = retryOutages(&f, cli.DefaultLog().Logger(std.Err))
+			cfg.AnyJob = true
 		}
 		read, err := newStatusSource(cmd, &f, cfg)
 		if err != nil {

@@ -4,6 +4,9 @@ import (
 	"archive/tar"
 	"context"
 	"encoding/json"
+	"io"
+	"net/http"
+	"net/http/cookiejar"
 	"os"
 	"path/filepath"
 	"strings"
@@ -60,18 +63,15 @@ func assertRefused(t *testing.T, want, command string) {
 	assert.Contains(t, log, want, command)
 }
 
-func TestNoCommandFollowsTheNextJobAtItsAddress(t *testing.T) {
+func TestNoCommandReportsTheResultOfTheNextJobAtItsAddress(t *testing.T) {
 	t.Chdir(t.TempDir())
 	addr := testutil.FreeAddr(t)
 	first := startCoordinator(t, "first", testutil.Fields(shortJob+" --listen "+addr)...)
 
 	followers := map[string]*background{}
-	for _, command := range []string{
-		"wait first", "wait --fetch result --coord " + addr, "logs -f first", "status --watch --coord " + addr,
-	} {
+	for _, command := range []string{"wait first", "wait --fetch result --coord " + addr, "logs -f first"} {
 		followers[command] = startUntil(t, "toy job", command)
 	}
-	followers["dashboard"] = startUntil(t, "http://", "dashboard --coord "+addr)
 	first.stop()
 	startFinishedCoordinator(t, testutil.Fields(shortJob+" --listen "+addr)...)
 
@@ -81,6 +81,30 @@ func TestNoCommandFollowsTheNextJobAtItsAddress(t *testing.T) {
 		assert.Contains(t, follower.output.String(), "belongs to another job", command)
 	}
 	assert.NoDirExists(t, "result")
+}
+
+func TestDisplaysFollowASweepToItsNextRun(t *testing.T) {
+	t.Chdir(t.TempDir())
+	addr := testutil.FreeAddr(t)
+	startUntil(t, "add a worker", "sweep --seeds 1,2 --out grid --listen "+addr+" "+shortJob)
+	cmdtest.Await(t, "running", "status", "grid", "1")
+	status := startUntil(t, "seed1", "status --watch --coord "+addr)
+	dashboard := startUntil(t, "http://", "dashboard --coord "+addr)
+
+	mustFinish(t, []string{"dpt-worker", "--coord", addr}) // Without --stay, it trains only the first run.
+	testutil.Eventually(t, "the second run", func() bool { return strings.Contains(status.output.String(), "seed2") })
+
+	jar, err := cookiejar.New(nil)
+	require.NoError(t, err)
+	browser := http.Client{Jar: jar}
+	testutil.Eventually(t, "the second run's page", func() bool {
+		response, err := browser.Get(strings.TrimSpace(dashboard.output.String()))
+		require.NoError(t, err)
+		defer response.Body.Close()
+		page, err := io.ReadAll(response.Body)
+		require.NoError(t, err)
+		return strings.Contains(string(page), "seed2")
+	})
 }
 
 func TestWaitFollowsItsJobThroughAnExtension(t *testing.T) {

@@ -14,11 +14,10 @@ import (
 
 // Retain follows the coordinator until ctx is done, and keeps the last state of its job,
 // so that the page still loads after the coordinator has exited. Call it after Watch or WatchDir.
-// It returns [client.ErrOtherJob] as soon as another job has taken the coordinator's address.
-func (d *Dashboard) Retain(ctx context.Context) error {
+func (d *Dashboard) Retain(ctx context.Context) {
 	if d.dir != nil {
 		<-ctx.Done() // The files outlast the coordinator.
-		return nil
+		return
 	}
 
 	for ctx.Err() == nil {
@@ -31,17 +30,13 @@ func (d *Dashboard) Retain(ctx context.Context) error {
 		}}
 
 		jobs := *d.jobs.Load()
-		replaced := w.Follow(ctx, jobs)
+		w.Follow(ctx, jobs)
 		if history.Job.HasEnded() {
 			d.final.Store(&finalJob{JobServiceClient: jobs, history: history})
-		}
-		if replaced {
-			return client.ErrOtherJob
 		}
 
 		_ = sleep.For(ctx, refreshInterval)
 	}
-	return nil
 }
 
 // accumulate merges an update into the bounded history of the job.

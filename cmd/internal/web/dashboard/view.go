@@ -296,7 +296,7 @@ func (v *view) Title() string {
 	if v.HasRuns() {
 		return cmp.Or(v.Job.GetName(), v.name)
 	}
-	return cmp.Or(v.name, v.spec.Task, "Dashboard")
+	return cmp.Or(v.name, v.Job.GetName(), v.spec.Task, "Dashboard")
 }
 
 // HasRuns reports whether the page shows a directory of runs.
