@@ -173,6 +173,10 @@ func (w *worker) closeBackbone() (err error) {
 func (s *session) fetchModel(
 	ctx context.Context, name string, want ids.Digest, dir string, makeRoom func(int64) error,
 ) error {
+	// Only new bytes count, because the coordinator may never respond.
+	s.deadline.busy.Store(false)
+	defer s.deadline.busy.Store(true)
+
 	list, err := s.models.Describe(ctx, &coordpb.DescribeModel{Digest: want[:]})
 	if err != nil {
 		return fmt.Errorf("%w: %w", errModelDownload, plainError(err))
@@ -253,6 +257,7 @@ func (s *session) fetchWeights(
 		Logger:   s.Logger,
 		Volatile: true,
 		Progress: func(downloaded int64) {
+			s.deadline.reach("downloading "+path, downloaded, slowRead)
 			if time.Since(lastReport) >= fetchLogInterval {
 				lastReport = time.Now()
 				s.Logger.Info("downloading the model", "file", f.Name, "downloaded", format.Bytes(downloaded),
@@ -270,6 +275,7 @@ func (s *session) modelChunks(
 	var ahead int32 // This is the queue position that was last logged.
 	return func() ([]byte, error) {
 		m, err := stream.Recv()
+		s.deadline.busy.Store(m.GetAhead() > 0) // The coordinator is sending the model to other workers.
 		switch {
 		case err == io.EOF:
 			return nil, err

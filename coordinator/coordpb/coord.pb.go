@@ -699,10 +699,7 @@ type Welcome struct {
 	// Either side disconnects after this long without a message. The default is five intervals.
 	HeartbeatTimeoutMs int64 `protobuf:"varint,8,opt,name=heartbeat_timeout_ms,json=heartbeatTimeoutMs,proto3" json:"heartbeat_timeout_ms,omitempty"`
 	// The job's numerics class, once a generation has fixed it. An automatic dtype follows it.
-	Numerics string `protobuf:"bytes,10,opt,name=numerics,proto3" json:"numerics,omitempty"`
-	// When the leader's term began, in Unix nanoseconds. It tells a restart from a lost connection.
-	LeaderSince   int64 `protobuf:"varint,11,opt,name=leader_since,json=leaderSince,proto3" json:"leader_since,omitempty"`
-	Committed     int64 `protobuf:"varint,12,opt,name=committed,proto3" json:"committed,omitempty"` // The last committed step.
+	Numerics      string `protobuf:"bytes,10,opt,name=numerics,proto3" json:"numerics,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -800,27 +797,12 @@ func (x *Welcome) GetNumerics() string {
 	return ""
 }
 
-func (x *Welcome) GetLeaderSince() int64 {
-	if x != nil {
-		return x.LeaderSince
-	}
-	return 0
-}
-
-func (x *Welcome) GetCommitted() int64 {
-	if x != nil {
-		return x.Committed
-	}
-	return 0
-}
-
 // Idle reports that the coordinator is still loading its job. The worker waits for a Welcome.
 type Idle struct {
 	state               protoimpl.MessageState `protogen:"open.v1"`
 	HeartbeatIntervalMs int64                  `protobuf:"varint,1,opt,name=heartbeat_interval_ms,json=heartbeatIntervalMs,proto3" json:"heartbeat_interval_ms,omitempty"`
 	HeartbeatTimeoutMs  int64                  `protobuf:"varint,2,opt,name=heartbeat_timeout_ms,json=heartbeatTimeoutMs,proto3" json:"heartbeat_timeout_ms,omitempty"`
-	Loading             string                 `protobuf:"bytes,3,opt,name=loading,proto3" json:"loading,omitempty"`                             // The progress of that load.
-	LeaderSince         int64                  `protobuf:"varint,4,opt,name=leader_since,json=leaderSince,proto3" json:"leader_since,omitempty"` // As in Welcome.
+	Loading             string                 `protobuf:"bytes,3,opt,name=loading,proto3" json:"loading,omitempty"` // The progress of that load.
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
@@ -874,13 +856,6 @@ func (x *Idle) GetLoading() string {
 		return x.Loading
 	}
 	return ""
-}
-
-func (x *Idle) GetLeaderSince() int64 {
-	if x != nil {
-		return x.LeaderSince
-	}
-	return 0
 }
 
 // TrainSpec describes the parameters and their update. A worker rejects JSON fields that it does
@@ -2859,10 +2834,12 @@ func (x *Failure) GetPropagated() bool {
 // Heartbeat is sent in both directions every heartbeat_interval_ms. While a large message is in
 // transit, its bytes count as heartbeats.
 type Heartbeat struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Memory        int64                  `protobuf:"varint,1,opt,name=memory,proto3" json:"memory,omitempty"`        // The worker's resident memory in bytes, or 0 if unknown.
-	Time          int64                  `protobuf:"varint,2,opt,name=time,proto3" json:"time,omitempty"`            // The worker's clock in Unix nanoseconds, or 0 if unknown.
-	Receiving     bool                   `protobuf:"varint,10,opt,name=receiving,proto3" json:"receiving,omitempty"` // The worker is in the middle of receiving a large message or a blob.
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Memory    int64                  `protobuf:"varint,1,opt,name=memory,proto3" json:"memory,omitempty"`        // The worker's resident memory in bytes, or 0 if unknown.
+	Time      int64                  `protobuf:"varint,2,opt,name=time,proto3" json:"time,omitempty"`            // The worker's clock in Unix nanoseconds, or 0 if unknown.
+	Receiving bool                   `protobuf:"varint,10,opt,name=receiving,proto3" json:"receiving,omitempty"` // The worker is in the middle of receiving a large message or a blob.
+	// The leader sends this while it loads the job, and then to the workers that it has admitted.
+	Job           *JobProgress `protobuf:"bytes,11,opt,name=job,proto3" json:"job,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2918,6 +2895,92 @@ func (x *Heartbeat) GetReceiving() bool {
 	return false
 }
 
+func (x *Heartbeat) GetJob() *JobProgress {
+	if x != nil {
+		return x.Job
+	}
+	return nil
+}
+
+// JobProgress tells a worker whether it is waiting for a job that advances.
+type JobProgress struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A number that grows while the coordinator loads the job. Its width is fixed because it depends on
+	// the process, and would otherwise change the timing of the simulation.
+	Loaded        int64 `protobuf:"fixed64,1,opt,name=loaded,proto3" json:"loaded,omitempty"`
+	Ready         int64 `protobuf:"varint,2,opt,name=ready,proto3" json:"ready,omitempty"`         // The number of ready workers, while the job waits for more.
+	Committed     int64 `protobuf:"varint,3,opt,name=committed,proto3" json:"committed,omitempty"` // The last committed step.
+	Evaluated     int64 `protobuf:"varint,4,opt,name=evaluated,proto3" json:"evaluated,omitempty"` // The completed examples of the current evaluation.
+	Busy          bool  `protobuf:"varint,5,opt,name=busy,proto3" json:"busy,omitempty"`           // Workers are computing, or loading the model.
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JobProgress) Reset() {
+	*x = JobProgress{}
+	mi := &file_coord_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JobProgress) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JobProgress) ProtoMessage() {}
+
+func (x *JobProgress) ProtoReflect() protoreflect.Message {
+	mi := &file_coord_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JobProgress.ProtoReflect.Descriptor instead.
+func (*JobProgress) Descriptor() ([]byte, []int) {
+	return file_coord_proto_rawDescGZIP(), []int{34}
+}
+
+func (x *JobProgress) GetLoaded() int64 {
+	if x != nil {
+		return x.Loaded
+	}
+	return 0
+}
+
+func (x *JobProgress) GetReady() int64 {
+	if x != nil {
+		return x.Ready
+	}
+	return 0
+}
+
+func (x *JobProgress) GetCommitted() int64 {
+	if x != nil {
+		return x.Committed
+	}
+	return 0
+}
+
+func (x *JobProgress) GetEvaluated() int64 {
+	if x != nil {
+		return x.Evaluated
+	}
+	return 0
+}
+
+func (x *JobProgress) GetBusy() bool {
+	if x != nil {
+		return x.Busy
+	}
+	return false
+}
+
 // Redirect identifies the leader.
 type Redirect struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2929,7 +2992,7 @@ type Redirect struct {
 
 func (x *Redirect) Reset() {
 	*x = Redirect{}
-	mi := &file_coord_proto_msgTypes[34]
+	mi := &file_coord_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2941,7 +3004,7 @@ func (x *Redirect) String() string {
 func (*Redirect) ProtoMessage() {}
 
 func (x *Redirect) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[34]
+	mi := &file_coord_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2954,7 +3017,7 @@ func (x *Redirect) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Redirect.ProtoReflect.Descriptor instead.
 func (*Redirect) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{34}
+	return file_coord_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Redirect) GetLeader() string {
@@ -2984,7 +3047,7 @@ type Endpoints struct {
 
 func (x *Endpoints) Reset() {
 	*x = Endpoints{}
-	mi := &file_coord_proto_msgTypes[35]
+	mi := &file_coord_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2996,7 +3059,7 @@ func (x *Endpoints) String() string {
 func (*Endpoints) ProtoMessage() {}
 
 func (x *Endpoints) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[35]
+	mi := &file_coord_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3009,7 +3072,7 @@ func (x *Endpoints) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Endpoints.ProtoReflect.Descriptor instead.
 func (*Endpoints) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{35}
+	return file_coord_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Endpoints) GetCluster() string {
@@ -3042,7 +3105,7 @@ type Leave struct {
 
 func (x *Leave) Reset() {
 	*x = Leave{}
-	mi := &file_coord_proto_msgTypes[36]
+	mi := &file_coord_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3054,7 +3117,7 @@ func (x *Leave) String() string {
 func (*Leave) ProtoMessage() {}
 
 func (x *Leave) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[36]
+	mi := &file_coord_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3067,7 +3130,7 @@ func (x *Leave) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leave.ProtoReflect.Descriptor instead.
 func (*Leave) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{36}
+	return file_coord_proto_rawDescGZIP(), []int{37}
 }
 
 // Finish ends the session: the job has finished.
@@ -3080,7 +3143,7 @@ type Finish struct {
 
 func (x *Finish) Reset() {
 	*x = Finish{}
-	mi := &file_coord_proto_msgTypes[37]
+	mi := &file_coord_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3092,7 +3155,7 @@ func (x *Finish) String() string {
 func (*Finish) ProtoMessage() {}
 
 func (x *Finish) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[37]
+	mi := &file_coord_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3105,7 +3168,7 @@ func (x *Finish) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finish.ProtoReflect.Descriptor instead.
 func (*Finish) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{37}
+	return file_coord_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Finish) GetSteps() int64 {
@@ -3162,7 +3225,7 @@ const file_coord_proto_rawDesc = "" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\x1b\n" +
 	"\tworker_id\x18\x03 \x01(\tR\bworkerId\x12\x12\n" +
 	"\x04addr\x18\x04 \x01(\tR\x04addr\x12\x12\n" +
-	"\x04host\x18\x05 \x01(\tR\x04host\"\x96\x03\n" +
+	"\x04host\x18\x05 \x01(\tR\x04host\"\xe1\x02\n" +
 	"\aWelcome\x12\x15\n" +
 	"\x06job_id\x18\x01 \x01(\tR\x05jobId\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\x1d\n" +
@@ -3174,14 +3237,11 @@ const file_coord_proto_rawDesc = "" +
 	"\x0fstep_timeout_ms\x18\a \x01(\x03R\rstepTimeoutMs\x120\n" +
 	"\x14heartbeat_timeout_ms\x18\b \x01(\x03R\x12heartbeatTimeoutMs\x12\x1a\n" +
 	"\bnumerics\x18\n" +
-	" \x01(\tR\bnumerics\x12!\n" +
-	"\fleader_since\x18\v \x01(\x03R\vleaderSince\x12\x1c\n" +
-	"\tcommitted\x18\f \x01(\x03R\tcommitted\"\xa9\x01\n" +
+	" \x01(\tR\bnumericsJ\x04\b\v\x10\fJ\x04\b\f\x10\r\"\x8c\x01\n" +
 	"\x04Idle\x122\n" +
 	"\x15heartbeat_interval_ms\x18\x01 \x01(\x03R\x13heartbeatIntervalMs\x120\n" +
 	"\x14heartbeat_timeout_ms\x18\x02 \x01(\x03R\x12heartbeatTimeoutMs\x12\x18\n" +
-	"\aloading\x18\x03 \x01(\tR\aloading\x12!\n" +
-	"\fleader_since\x18\x04 \x01(\x03R\vleaderSince\"\xbe\x01\n" +
+	"\aloading\x18\x03 \x01(\tR\aloadingJ\x04\b\x04\x10\x05\"\xbe\x01\n" +
 	"\tTrainSpec\x12!\n" +
 	"\fwarmup_steps\x18\v \x01(\x03R\vwarmupSteps\x12\x1f\n" +
 	"\vtotal_steps\x18\f \x01(\x03R\n" +
@@ -3370,12 +3430,19 @@ const file_coord_proto_rawDesc = "" +
 	"\n" +
 	"propagated\x18\a \x01(\bR\n" +
 	"propagatedJ\x04\b\x06\x10\aJ\x04\b\b\x10\tJ\x04\b\t\x10\n" +
-	"\"U\n" +
+	"\"\x82\x01\n" +
 	"\tHeartbeat\x12\x16\n" +
 	"\x06memory\x18\x01 \x01(\x03R\x06memory\x12\x12\n" +
 	"\x04time\x18\x02 \x01(\x03R\x04time\x12\x1c\n" +
 	"\treceiving\x18\n" +
-	" \x01(\bR\treceiving\"C\n" +
+	" \x01(\bR\treceiving\x12+\n" +
+	"\x03job\x18\v \x01(\v2\x19.dpt.coord.v1.JobProgressR\x03job\"\x8b\x01\n" +
+	"\vJobProgress\x12\x16\n" +
+	"\x06loaded\x18\x01 \x01(\x10R\x06loaded\x12\x14\n" +
+	"\x05ready\x18\x02 \x01(\x03R\x05ready\x12\x1c\n" +
+	"\tcommitted\x18\x03 \x01(\x03R\tcommitted\x12\x1c\n" +
+	"\tevaluated\x18\x04 \x01(\x03R\tevaluated\x12\x12\n" +
+	"\x04busy\x18\x05 \x01(\bR\x04busy\"C\n" +
 	"\bRedirect\x12\x16\n" +
 	"\x06leader\x18\x01 \x01(\tR\x06leader\x12\x1f\n" +
 	"\vworker_addr\x18\x02 \x01(\tR\n" +
@@ -3408,7 +3475,7 @@ func file_coord_proto_rawDescGZIP() []byte {
 }
 
 var file_coord_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_coord_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
+var file_coord_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
 var file_coord_proto_goTypes = []any{
 	(StepKind)(0),              // 0: dpt.coord.v1.StepKind
 	(*WorkerMessage)(nil),      // 1: dpt.coord.v1.WorkerMessage
@@ -3445,10 +3512,11 @@ var file_coord_proto_goTypes = []any{
 	(*Output)(nil),             // 32: dpt.coord.v1.Output
 	(*Failure)(nil),            // 33: dpt.coord.v1.Failure
 	(*Heartbeat)(nil),          // 34: dpt.coord.v1.Heartbeat
-	(*Redirect)(nil),           // 35: dpt.coord.v1.Redirect
-	(*Endpoints)(nil),          // 36: dpt.coord.v1.Endpoints
-	(*Leave)(nil),              // 37: dpt.coord.v1.Leave
-	(*Finish)(nil),             // 38: dpt.coord.v1.Finish
+	(*JobProgress)(nil),        // 35: dpt.coord.v1.JobProgress
+	(*Redirect)(nil),           // 36: dpt.coord.v1.Redirect
+	(*Endpoints)(nil),          // 37: dpt.coord.v1.Endpoints
+	(*Leave)(nil),              // 38: dpt.coord.v1.Leave
+	(*Finish)(nil),             // 39: dpt.coord.v1.Finish
 }
 var file_coord_proto_depIdxs = []int32{
 	3,  // 0: dpt.coord.v1.WorkerMessage.hello:type_name -> dpt.coord.v1.Hello
@@ -3457,7 +3525,7 @@ var file_coord_proto_depIdxs = []int32{
 	31, // 3: dpt.coord.v1.WorkerMessage.evaluation:type_name -> dpt.coord.v1.EvaluationReport
 	33, // 4: dpt.coord.v1.WorkerMessage.failure:type_name -> dpt.coord.v1.Failure
 	34, // 5: dpt.coord.v1.WorkerMessage.heartbeat:type_name -> dpt.coord.v1.Heartbeat
-	37, // 6: dpt.coord.v1.WorkerMessage.leave:type_name -> dpt.coord.v1.Leave
+	38, // 6: dpt.coord.v1.WorkerMessage.leave:type_name -> dpt.coord.v1.Leave
 	25, // 7: dpt.coord.v1.WorkerMessage.progress:type_name -> dpt.coord.v1.Progress
 	29, // 8: dpt.coord.v1.WorkerMessage.suspended:type_name -> dpt.coord.v1.Suspended
 	11, // 9: dpt.coord.v1.WorkerMessage.probe_result:type_name -> dpt.coord.v1.ProbeResult
@@ -3467,7 +3535,7 @@ var file_coord_proto_depIdxs = []int32{
 	19, // 13: dpt.coord.v1.CoordinatorMessage.start_generation:type_name -> dpt.coord.v1.StartGeneration
 	23, // 14: dpt.coord.v1.CoordinatorMessage.plan:type_name -> dpt.coord.v1.Plan
 	30, // 15: dpt.coord.v1.CoordinatorMessage.evaluate:type_name -> dpt.coord.v1.Evaluate
-	38, // 16: dpt.coord.v1.CoordinatorMessage.finish:type_name -> dpt.coord.v1.Finish
+	39, // 16: dpt.coord.v1.CoordinatorMessage.finish:type_name -> dpt.coord.v1.Finish
 	34, // 17: dpt.coord.v1.CoordinatorMessage.heartbeat:type_name -> dpt.coord.v1.Heartbeat
 	28, // 18: dpt.coord.v1.CoordinatorMessage.suspend:type_name -> dpt.coord.v1.Suspend
 	5,  // 19: dpt.coord.v1.CoordinatorMessage.idle:type_name -> dpt.coord.v1.Idle
@@ -3475,7 +3543,7 @@ var file_coord_proto_depIdxs = []int32{
 	16, // 21: dpt.coord.v1.CoordinatorMessage.notice:type_name -> dpt.coord.v1.Notice
 	26, // 22: dpt.coord.v1.CoordinatorMessage.stall_query:type_name -> dpt.coord.v1.StallQuery
 	14, // 23: dpt.coord.v1.CoordinatorMessage.tunnel_request:type_name -> dpt.coord.v1.TunnelRequest
-	36, // 24: dpt.coord.v1.CoordinatorMessage.endpoints:type_name -> dpt.coord.v1.Endpoints
+	37, // 24: dpt.coord.v1.CoordinatorMessage.endpoints:type_name -> dpt.coord.v1.Endpoints
 	12, // 25: dpt.coord.v1.CoordinatorMessage.measure_link:type_name -> dpt.coord.v1.MeasureLink
 	18, // 26: dpt.coord.v1.CoordinatorMessage.end_generation:type_name -> dpt.coord.v1.EndGeneration
 	6,  // 27: dpt.coord.v1.Welcome.train:type_name -> dpt.coord.v1.TrainSpec
@@ -3490,15 +3558,16 @@ var file_coord_proto_depIdxs = []int32{
 	0,  // 36: dpt.coord.v1.Plan.kind:type_name -> dpt.coord.v1.StepKind
 	20, // 37: dpt.coord.v1.Evaluate.examples:type_name -> dpt.coord.v1.Example
 	32, // 38: dpt.coord.v1.EvaluationReport.outputs:type_name -> dpt.coord.v1.Output
-	1,  // 39: dpt.coord.v1.Coordinator.Session:input_type -> dpt.coord.v1.WorkerMessage
-	15, // 40: dpt.coord.v1.Coordinator.Tunnel:input_type -> dpt.coord.v1.TunnelFrame
-	2,  // 41: dpt.coord.v1.Coordinator.Session:output_type -> dpt.coord.v1.CoordinatorMessage
-	15, // 42: dpt.coord.v1.Coordinator.Tunnel:output_type -> dpt.coord.v1.TunnelFrame
-	41, // [41:43] is the sub-list for method output_type
-	39, // [39:41] is the sub-list for method input_type
-	39, // [39:39] is the sub-list for extension type_name
-	39, // [39:39] is the sub-list for extension extendee
-	0,  // [0:39] is the sub-list for field type_name
+	35, // 39: dpt.coord.v1.Heartbeat.job:type_name -> dpt.coord.v1.JobProgress
+	1,  // 40: dpt.coord.v1.Coordinator.Session:input_type -> dpt.coord.v1.WorkerMessage
+	15, // 41: dpt.coord.v1.Coordinator.Tunnel:input_type -> dpt.coord.v1.TunnelFrame
+	2,  // 42: dpt.coord.v1.Coordinator.Session:output_type -> dpt.coord.v1.CoordinatorMessage
+	15, // 43: dpt.coord.v1.Coordinator.Tunnel:output_type -> dpt.coord.v1.TunnelFrame
+	42, // [42:44] is the sub-list for method output_type
+	40, // [40:42] is the sub-list for method input_type
+	40, // [40:40] is the sub-list for extension type_name
+	40, // [40:40] is the sub-list for extension extendee
+	0,  // [0:40] is the sub-list for field type_name
 }
 
 func init() { file_coord_proto_init() }
@@ -3543,7 +3612,7 @@ func file_coord_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_coord_proto_rawDesc), len(file_coord_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   38,
+			NumMessages:   39,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -38,6 +38,9 @@ func (s *Sync) ExpectUpload(u Upload, size int64) {
 	}
 }
 
+// Replicas takes the place of a worker's identity for the transfers to other replicas.
+const Replicas = ""
+
 // LastTransfer returns when a worker last sent or received a chunk, or the zero time.
 func (s *Sync) LastTransfer(worker string) time.Time {
 	s.mu.Lock()
@@ -45,11 +48,8 @@ func (s *Sync) LastTransfer(worker string) time.Time {
 	return s.transfers[worker]
 }
 
-// recordTransfer records chunk activity. worker is empty if the peer is a replica.
+// recordTransfer records chunk activity.
 func (s *Sync) recordTransfer(worker string) {
-	if worker == "" {
-		return
-	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.transfers[worker] = time.Now()

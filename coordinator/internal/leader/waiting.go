@@ -7,9 +7,12 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/internal/blobsync"
 	"github.com/dptune/dpt/coordinator/internal/entry"
 	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/format"
+	"github.com/dptune/dpt/internal/stage"
 )
 
 // This file reports and limits the time for which a job waits for workers.
@@ -119,23 +122,51 @@ func (l *Leader) limitWait() {
 	}
 }
 
+// reportProgress prepares the next heartbeats, by which workers tell a slow job from a stuck one. A worker
+// that has not loaded the job gets no report, because the others' progress would make it retry forever.
+func (l *Leader) reportProgress(now time.Time) {
+	jr := l.run
+	report := &coordpb.JobProgress{Committed: int64(l.committedStep())}
+	switch g := jr.gen; {
+	case jr.job == nil:
+		report = &coordpb.JobProgress{Loaded: int64(stage.Advances())}
+	case g == nil:
+		report.Ready = int64(len(l.workers.Ready()))
+		report.Busy = l.workers.Loading() > 0
+	default:
+		// Everything else that a generation waits for has a limit.
+		replicating := now.Sub(l.blobs.LastTransfer(blobsync.Replicas)) < l.cfg.HeartbeatTimeout
+		offerIgnored := g.offer != nil && len(g.steps) == 0 && !replicating
+		report.Busy = !offerIgnored && !jr.recovery.keepsFailing()
+	}
+	if jr.eval != nil {
+		report.Evaluated = int64(jr.eval.done())
+	}
+
+	for _, w := range l.workers.All() {
+		if jr.job == nil || w.IsReady() {
+			w.JobProgress.Store(report)
+		}
+	}
+}
+
 // limitSweepRun fails a run of a sweep that its workers cannot train, as when it exceeds their GPUs'
 // memory, because it would block all later runs. A run that has no workers, or has lost those that
-// suited it, keeps waiting: the later runs would fare no better.
+// suited it, keeps waiting: the later runs would fare no better. So does one whose workers have
+// another model, or another class than earlier runs, because the user can correct that.
 func (jr *jobRun) limitSweepRun() {
 	if !jr.cfg.InSweep || !jr.isRunning() {
 		return
 	}
 
-	// Many workers may be preempted one by one during a slow step, which says nothing about the run.
-	if jr.recovery.attempts-jr.recovery.shrinks >= maxFailedGenerations {
+	if jr.recovery.keepsFailing() {
 		jr.failJob(jr.committedStep(), jr.recovery.describe().Error())
 		return
 	}
 
 	available := len(jr.available())
 	hadGroup := jr.gen != nil || jr.recovery.failed != nil
-	blocked := !hadGroup && len(jr.rejections) > 0 && available < jr.requiredWorkers()
+	blocked := !hadGroup && jr.unsuitable && available < jr.requiredWorkers()
 	switch {
 	case !jr.rejected.Lasts(blocked, rejectedTimeout):
 	case jr.workers.AnyJoining(jr.rejected.ExceededAt()): // Loading the model can take minutes.

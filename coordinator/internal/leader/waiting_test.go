@@ -7,8 +7,10 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc/status"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/internal/fsm/fsmpb"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
 )
 
@@ -116,11 +118,66 @@ func TestSweepSurvivesTheLossOfManyWorkersDuringAStep(t *testing.T) {
 	assert.False(t, run.failing)
 }
 
-func TestWelcomeRevealsRestartsAndProgress(t *testing.T) {
+func TestSweepWaitsForWorkersThatTheUserCanCorrect(t *testing.T) {
+	for name, change := range map[string]func(*coordpb.Ready){
+		"another model":                   func(r *coordpb.Ready) { r.ModelDigest = make([]byte, 32) },
+		"another class than earlier runs": func(r *coordpb.Ready) { r.Numerics = "other" },
+	} {
+		f := newSweepFleet(t, 1)
+		f.leader.cfg.Numerics = "n"
+		ready := f.ready("n")
+		change(ready)
+		f.connect(0, ready)
+		require.Len(t, f.ended, 1, name)
+		assert.Equal(t, coordpb.CodeIncompatible, status.Code(f.ended[0]), name)
+
+		f.outwaitRejections(t)
+		assert.False(t, f.leader.run.failing, name)
+	}
+}
+
+func TestSweepFailsARunThatHasBegunWithAnotherClass(t *testing.T) {
+	earlier := newFleet(t, 1)
+	f := emptyFleet(t, earlier.leader.run.job, earlier.leader.node, 1)
+	f.leader.cfg.InSweep = true
+	f.connect(0, f.ready("other"))
+	f.ended = nil
+	f.outwaitRejections(t)
+	assert.True(t, f.leader.run.failing)
+}
+
+// reportTo returns what the next heartbeat tells a worker.
+func (f *fleet) reportTo(w *tracker.Worker) *coordpb.JobProgress {
+	f.leader.reportProgress(time.Now())
+	return w.JobProgress.Swap(nil)
+}
+
+func TestReportOfAJobThatWaitsForWorkers(t *testing.T) {
+	j := fleetJob(t, 3)
+	f := emptyFleet(t, j, fleetNode(t, j), 3)
+	f.connect(0, f.ready("n"))
+	ready := f.sessions[0]
+	assert.EqualValues(t, 1, f.reportTo(ready).Ready)
+	assert.False(t, f.reportTo(ready).Busy)
+
+	loading := f.greet(1)
+	assert.True(t, f.reportTo(ready).Busy, "another worker loads the model")
+	assert.Nil(t, f.reportTo(loading), "only its own download counts for that one")
+}
+
+func TestReportOfAJobThatTrains(t *testing.T) {
 	f := newFleet(t, 1)
+	w := f.sessions[0]
 	f.runStep()
-	welcome := (<-f.greet(1).Outbox).GetWelcome()
-	assert.EqualValues(t, 1, welcome.Committed)
-	assert.Positive(t, welcome.LeaderSince)
-	assert.Equal(t, welcome.LeaderSince, f.leader.idleMessage("").GetIdle().LeaderSince)
+	assert.EqualValues(t, 1, f.reportTo(w).Committed)
+	assert.True(t, f.reportTo(w).Busy)
+
+	run := f.leader.run
+	run.recovery.attempts = maxFailedGenerations
+	assert.False(t, f.reportTo(w).Busy, "generations keep failing")
+
+	run.recovery.recordProgress()
+	run.gen.steps = nil
+	run.gen.offer = &fsmpb.StepCommitted{}
+	assert.False(t, f.reportTo(w).Busy, "no replica downloads the offered state")
 }

@@ -223,7 +223,7 @@ func (s *sessions) write(ctx context.Context, stream coordpb.Coordinator_Session
 			if self.id == "" {
 				continue // The first message must be the leader's.
 			}
-			if err := stream.Send(heartbeatMessage()); err != nil {
+			if err := stream.Send(heartbeatMessage(w.JobProgress.Swap(nil))); err != nil {
 				return err
 			}
 			if err := updates.send(stream); err != nil {
@@ -266,8 +266,8 @@ func (s *sessions) drain(ctx context.Context, stream coordpb.Coordinator_Session
 	}
 }
 
-func heartbeatMessage() *coordpb.CoordinatorMessage {
-	m := &coordpb.Heartbeat{}
+func heartbeatMessage(job *coordpb.JobProgress) *coordpb.CoordinatorMessage {
+	m := &coordpb.Heartbeat{Job: job}
 	return &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_Heartbeat{Heartbeat: m}}
 }
 

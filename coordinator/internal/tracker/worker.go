@@ -30,6 +30,9 @@ type Worker struct {
 	Outbox        chan *coordpb.CoordinatorMessage
 	End           context.CancelCauseFunc // End terminates the stream.
 	Inbound       *transfer.Meter         // Inbound meters the session's connection. It may be nil.
+	// JobProgress is the report for the next heartbeat, which removes it. A blocked event loop
+	// therefore stops reporting that the job is busy.
+	JobProgress atomic.Pointer[coordpb.JobProgress]
 
 	lastHeard atomictime.Time
 	receiving atomictime.Time // When it last reported a download in progress.

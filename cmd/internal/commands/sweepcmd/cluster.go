@@ -104,11 +104,12 @@ func (c *cluster) train(ctx context.Context, r *run, cfg coordinator.Config, onU
 	return err
 }
 
-// numericsOf returns the numerics class with which this process has trained a model, or "" if it
-// has not. The class of a GPU depends on the model's shapes.
+// numericsOf returns the numerics class with which this process has finished a run of a model, or ""
+// if it has not. The class of a GPU depends on the model's shapes. A run that has failed may have begun
+// on devices that the sweep no longer has.
 func (c *cluster) numericsOf(model string) string {
 	for _, r := range c.trained {
-		if r.spec.Model == model && r.file != nil && r.file.Numerics != "" {
+		if r.spec.Model == model && r.isFinished() && r.file.Numerics != "" {
 			return r.file.Numerics
 		}
 	}

@@ -87,7 +87,7 @@ func New() *cli.Command {
 	g.String(&f.id, "id", "identify this worker by the unique `NAME`", cli.NotEmpty).
 		DefaultText("host name, PID and a random suffix")
 	g.Bool(&f.stay, "stay", "wait for the next job at the same address when this one ends, instead of exiting")
-	g.Duration(&f.waitTimeout, "wait-timeout", "exit after this long without a job, unless one is being loaded",
+	g.Duration(&f.waitTimeout, "wait-timeout", "exit after this long without progress of a job",
 		cli.AtLeast(time.Duration(0))).DefaultText("no limit")
 	f.security.BindTLS(cmd.Group("Security"))
 	f.security.BindRoleless(cmd.Group("Security"))

@@ -208,6 +208,21 @@ func TestStayingWorkerSurvivesAJobThatItCannotRun(t *testing.T) {
 	}
 }
 
+func TestStayingWorkerLoadsAJobAgain(t *testing.T) {
+	var loads atomic.Int32
+	c := startCoordinator(t, settings(), 1, t.TempDir(), "")
+	_, ended := c.startWorker("w", func(cfg *worker.Config) {
+		cfg.Stay = true
+		cfg.Open = func(path string, options model.Options) (worker.Backbone, error) {
+			if loads.Add(1) == 1 {
+				return nil, &model.EngineError{Err: model.ErrOutOfMemory}
+			}
+			return model.Load(tiny.Opener(path), options)
+		}
+	})
+	finishWith(t, c, ended)
+}
+
 // finishWith waits for a job to finish, and fails if its only worker ends first.
 func finishWith(t *testing.T, c *cluster, workerEnded <-chan error) {
 	t.Helper()
