@@ -1,7 +1,9 @@
 package leader
 
 import (
+	"cmp"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -24,7 +26,7 @@ func (g *generation) measureSpeed(step *stepProgress, r *rankProgress, report *c
 	w := r.worker
 	cost, took := step.workload(r).Clamp(report.GradientCost, report.GradientNs)
 	observed := r.computedAt.Sub(g.computingSince(step, r))
-	if observed > took+max(took, stragglerGrace) && r.cost > 0 {
+	if observed > took+max(took, stragglerGrace) && r.cost > 0 && !r.headStart {
 		w.Measure(int64(r.cost), observed)
 		w.Provisional = true // The time may include work left over from the previous generation.
 	} else if cost > 0 {
@@ -183,15 +185,30 @@ func (s *stepProgress) reduceTime() time.Duration { return max(0, s.firstReport.
 // computeTimeout returns the allowed and the expected time for a rank's share of a step.
 func (g *generation) computeTimeout(step *stepProgress, r *rankProgress, speed float64) (
 	allowed, expected time.Duration) {
-	expected = time.Duration(float64(time.Second) * float64(r.cost) / speed)
-	factor := time.Duration(stragglerFactor)
+	if !g.anyMeasured() {
+		speed = step.slowestSpeed()
+	}
+	if speed == 0 {
+		return math.MaxInt64, 0 // Only its heartbeats and its own watchdog can tell that it hangs.
+	}
+
+	cost := max(r.cost, r.worker.Leftover) // The factor leaves time for both.
+	expected = time.Duration(float64(time.Second) * float64(cost) / speed)
 	if r.worker.Speed == 0 {
-		factor = unmeasuredFactor
-		if !g.anyMeasured() {
-			expected = max(0, step.waitingSince.Sub(step.sent)) // Use the time that the other ranks took.
+		return stragglerGrace + unmeasuredFactor*expected, expected
+	}
+	return stragglerGrace + stragglerFactor*expected, expected
+}
+
+// slowestSpeed returns the speed of the slowest rank that has computed a share, or 0 if none has.
+func (s *stepProgress) slowestSpeed() (slowest float64) {
+	for _, r := range s.ranks {
+		if r.cost > 0 && !r.headStart && !r.isComputing() {
+			speed := float64(r.cost) / r.computedAt.Sub(s.sent).Seconds()
+			slowest = min(cmp.Or(slowest, speed), speed)
 		}
 	}
-	return stragglerGrace + factor*expected, expected
+	return slowest
 }
 
 // suspend removes a straggler from the generation until it responds.

@@ -43,6 +43,9 @@ type Worker struct {
 	Throughput
 	Uploads Uploads
 	links
+	// Leftover bounds the tokens of a model call that it may have begun in a generation that has ended. It
+	// completes that call before it computes anything else.
+	Leftover int
 
 	state       State    // Quarantined is never stored; it is derived from quarantinedUntil.
 	reason      string   // Why the worker is incompatible or unreachable.
