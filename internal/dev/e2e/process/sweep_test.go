@@ -179,7 +179,7 @@ func TestSweepKeepsItsNumericsClass(t *testing.T) {
 
 	other := startWorker("--engine", "cpu")
 	testutil.Eventually(t, "the worker to leave the run", func() bool {
-		return strings.Contains(other.stderr.String(), "waiting for the next one") || other.hasExited()
+		return strings.Contains(other.stderr.String(), "cannot run the job") || other.hasExited()
 	})
 	require.Contains(t, other.stderr.String(), `the job with \"portable/`)
 
