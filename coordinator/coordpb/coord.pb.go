@@ -2192,8 +2192,9 @@ type Progress struct {
 	Done       int32                  `protobuf:"varint,3,opt,name=done,proto3" json:"done,omitempty"` // Micro-batches of Plan.shard, in their order.
 	// The number of subsequent micro-batches being computed. They are completed and cached even if
 	// the generation ends.
-	InProgress    int32 `protobuf:"varint,4,opt,name=in_progress,json=inProgress,proto3" json:"in_progress,omitempty"`
-	Pass          int32 `protobuf:"varint,5,opt,name=pass,proto3" json:"pass,omitempty"` // The pass over the features that a fit is beginning, counted from 1.
+	InProgress    int32   `protobuf:"varint,4,opt,name=in_progress,json=inProgress,proto3" json:"in_progress,omitempty"`
+	Pass          int32   `protobuf:"varint,5,opt,name=pass,proto3" json:"pass,omitempty"`    // The pass over the features that a fit is beginning, counted from 1.
+	Speed         float32 `protobuf:"fixed32,6,opt,name=speed,proto3" json:"speed,omitempty"` // The tokens per second of the worker's latest model call, or 0 before its first.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2259,6 +2260,13 @@ func (x *Progress) GetInProgress() int32 {
 func (x *Progress) GetPass() int32 {
 	if x != nil {
 		return x.Pass
+	}
+	return 0
+}
+
+func (x *Progress) GetSpeed() float32 {
+	if x != nil {
+		return x.Speed
 	}
 	return 0
 }
@@ -3359,7 +3367,7 @@ const file_coord_proto_rawDesc = "" +
 	" \x01(\fR\x05state\x12\x10\n" +
 	"\x03fit\x18\f \x01(\fR\x03fit\x12\x1b\n" +
 	"\treduce_ns\x18\x0f \x01(\x03R\breduceNs\x12!\n" +
-	"\freduce_bytes\x18\x10 \x01(\x03R\vreduceBytesJ\x04\b\v\x10\fJ\x04\b\r\x10\x0eJ\x04\b\x0e\x10\x0f\"\x87\x01\n" +
+	"\freduce_bytes\x18\x10 \x01(\x03R\vreduceBytesJ\x04\b\v\x10\fJ\x04\b\r\x10\x0eJ\x04\b\x0e\x10\x0f\"\x9d\x01\n" +
 	"\bProgress\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -3368,7 +3376,8 @@ const file_coord_proto_rawDesc = "" +
 	"\x04done\x18\x03 \x01(\x05R\x04done\x12\x1f\n" +
 	"\vin_progress\x18\x04 \x01(\x05R\n" +
 	"inProgress\x12\x12\n" +
-	"\x04pass\x18\x05 \x01(\x05R\x04pass\"@\n" +
+	"\x04pass\x18\x05 \x01(\x05R\x04pass\x12\x14\n" +
+	"\x05speed\x18\x06 \x01(\x02R\x05speed\"@\n" +
 	"\n" +
 	"StallQuery\x12\x1e\n" +
 	"\n" +

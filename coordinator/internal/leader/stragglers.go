@@ -1,7 +1,6 @@
 package leader
 
 import (
-	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -186,7 +185,7 @@ func (s *stepProgress) reduceTime() time.Duration { return max(0, s.firstReport.
 func (g *generation) computeTimeout(step *stepProgress, r *rankProgress, speed float64) (
 	allowed, expected time.Duration) {
 	if !g.anyMeasured() {
-		speed = step.slowestSpeed()
+		speed = step.slowestSpeed
 	}
 	if speed == 0 {
 		return math.MaxInt64, 0 // Only its heartbeats and its own watchdog can tell that it hangs.
@@ -198,17 +197,6 @@ func (g *generation) computeTimeout(step *stepProgress, r *rankProgress, speed f
 		return stragglerGrace + unmeasuredFactor*expected, expected
 	}
 	return stragglerGrace + stragglerFactor*expected, expected
-}
-
-// slowestSpeed returns the speed of the slowest rank that has computed a share, or 0 if none has.
-func (s *stepProgress) slowestSpeed() (slowest float64) {
-	for _, r := range s.ranks {
-		if r.cost > 0 && !r.headStart && !r.isComputing() {
-			speed := float64(r.cost) / r.computedAt.Sub(s.sent).Seconds()
-			slowest = min(cmp.Or(slowest, speed), speed)
-		}
-	}
-	return slowest
 }
 
 // suspend removes a straggler from the generation until it responds.

@@ -54,6 +54,7 @@ func progress(p *coordpb.Plan) *coordpb.WorkerMessage {
 		Generation: p.Generation,
 		Step:       p.Step,
 		Done:       int32(len(p.Shard)),
+		Speed:      1000,
 	}}}
 }
 
