@@ -180,32 +180,43 @@ func (m *Model) loadIndex(src source, index string) error {
 	return m.loadShards(src, index, weightMap)
 }
 
+// loadShards takes the tensors from the shards, as Transformers does. An index may also list tied
+// tensors that no shard holds, like that of Flan-T5-XL.
 func (m *Model) loadShards(src source, index string, weightMap map[string]string) error {
 	for _, name := range slices.Sorted(maps.Keys(weightMap)) {
 		shard := weightMap[name]
-		f := m.shards[shard]
-		if f == nil {
+		if m.shards[shard] == nil {
 			if !src.has(shard) {
 				return fmt.Errorf("%w: shard %s is missing: %s says it holds tensor %s",
 					fsutil.ErrIncomplete, shard, index, name)
 			}
-			var err error
-			f, err = src.open(shard)
-			if err != nil {
+			if err := m.loadFile(src, shard); err != nil {
 				return err
 			}
-			m.shards[shard] = f
 		}
+	}
 
-		if f.alias[name] {
-			continue
+	// If several shards hold a tensor, the index chooses one.
+	for name, shard := range weightMap {
+		if m.shards[shard].Has(name) {
+			m.tensors[name] = m.shards[shard]
 		}
-		if !f.Has(name) {
-			return fmt.Errorf("shard %s lacks tensor %s, which %s says it holds", shard, name, index)
-		}
-		m.tensors[name] = f
+	}
+
+	// A model reports any other tensor that it lacks, but would use its embeddings in place of this one.
+	const head = "lm_head.weight"
+	if shard := weightMap[head]; shard != "" && !m.Has(head) && !m.shards[shard].alias[head] && m.isUntied() {
+		return fmt.Errorf("shard %s lacks tensor %s, which %s says it holds", shard, head, index)
 	}
 	return nil
+}
+
+// isUntied reports whether the config gives the model an output projection of its own.
+func (m *Model) isUntied() bool {
+	var config struct {
+		Tied *bool `json:"tie_word_embeddings"`
+	}
+	return json.Unmarshal(m.files[configFile], &config) == nil && config.Tied != nil && !*config.Tied
 }
 
 // parseIndex reads {"metadata": …, "weight_map": {tensor: shard}} and refuses

@@ -74,6 +74,32 @@ func sharded(t *testing.T) map[string][]byte {
 	}
 }
 
+func with(files map[string][]byte, name, data string) map[string][]byte {
+	files[name] = []byte(data)
+	return files
+}
+
+// alsoListing returns a sharded model whose index assigns one more tensor to the first shard.
+func alsoListing(t *testing.T, tensor string) map[string][]byte {
+	entry := `"` + tensor + `": "model-00001-of-00002.safetensors", `
+	return with(sharded(t), indexFile, strings.Replace(index, `"a":`, entry+`"a":`, 1))
+}
+
+func TestTensorsComeFromTheShards(t *testing.T) {
+	m, err := OpenModelFS(toFS(whole(t)), "whole")
+	want := digest(t, m, err)
+
+	for name, files := range map[string]map[string][]byte{
+		"a tied table":       alsoListing(t, "encoder.embed_tokens.weight"),
+		"a tied head":        alsoListing(t, "lm_head.weight"),
+		"the wrong shard":    with(sharded(t), indexFile, strings.Replace(index, "00001-of", "00002-of", 1)),
+		"an unlisted tensor": with(sharded(t), indexFile, strings.Replace(index, `"a":`, `"c":`, 1)),
+	} {
+		m, err := OpenModelFS(toFS(files), name)
+		assert.Equal(t, want, digest(t, m, err), name)
+	}
+}
+
 func digest(t *testing.T, m *Model, err error) [32]byte {
 	t.Helper()
 	require.NoError(t, err)
@@ -154,10 +180,6 @@ func TestDigest(t *testing.T) {
 }
 
 func TestOpenModelRefuses(t *testing.T) {
-	with := func(files map[string][]byte, name, data string) map[string][]byte {
-		files[name] = []byte(data)
-		return files
-	}
 
 	without := func(files map[string][]byte, name string) map[string][]byte {
 		delete(files, name)
@@ -192,8 +214,8 @@ func TestOpenModelRefuses(t *testing.T) {
 		{"no tensors", with(whole(t), "model.safetensors", string(file(t, nil))), "model.safetensors holds no tensor"},
 		{"missing shard", without(sharded(t), "model-00002-of-00002.safetensors"),
 			"shard model-00002-of-00002.safetensors is missing: model.safetensors.index.json says it holds tensor b"},
-		{"missing tensor", with(sharded(t), "model-00002-of-00002.safetensors", string(file(t, one))),
-			"shard model-00002-of-00002.safetensors lacks tensor b, which model.safetensors.index.json says it holds"},
+		{"missing head", with(alsoListing(t, "lm_head.weight"), "config.json", `{"tie_word_embeddings": false}`),
+			"shard model-00001-of-00002.safetensors lacks tensor lm_head.weight, which model.safetensors.index.json"},
 		{"truncated shard", with(sharded(t), "model-00002-of-00002.safetensors", "123"),
 			"model-00002-of-00002.safetensors: file is 3 bytes"},
 		{"index not JSON", with(sharded(t), "model.safetensors.index.json", "{"),
