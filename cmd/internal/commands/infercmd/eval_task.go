@@ -51,6 +51,7 @@ func (f *evalFlags) selectTasks(ctx context.Context, cmd *cli.Command, stderr io
 	case f.data == "" && f.run != nil && f.run.Request != nil && isAvailable(f.run.Request.Data):
 		f.splits = f.run.Request
 		logger := cli.DefaultLog().Logger(stderr)
+		f.downloadDiagnostics(ctx, f.splits.Data, tasks, logger, stderr)
 		f.splits.Data, err = models.FindData(ctx, f.splits.Data, f.splits.TaskNames(), logger, stderr)
 		if err != nil {
 			return nil, err

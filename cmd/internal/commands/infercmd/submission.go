@@ -2,7 +2,9 @@ package infercmd
 
 import (
 	"bytes"
+	"context"
 	"fmt"
+	"io"
 	"io/fs"
 	"log/slog"
 	"maps"
@@ -11,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/flags/models"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/internal/owned"
@@ -43,6 +46,18 @@ func (f *evalFlags) diagnosticsOf(tasks []dataset.Task) (diagnostics []dataset.T
 		diagnostics = append(diagnostics, task.Diagnostics()...)
 	}
 	return diagnostics
+}
+
+// downloadDiagnostics adds the diagnostic sets to a run's data if that is on the hub, because training
+// downloads only its own tasks. A failure only causes a warning, so that those can still be submitted.
+func (f *evalFlags) downloadDiagnostics(
+	ctx context.Context, data string, tasks []dataset.Task, logger *slog.Logger, progress io.Writer,
+) {
+	for _, task := range f.diagnosticsOf(tasks) {
+		if _, err := models.FindData(ctx, data, []string{task.Name()}, logger, progress); err != nil {
+			logger.Warn("cannot download a diagnostic set", "name", task.Title(), "reason", err)
+		}
+	}
 }
 
 // loadDiagnostics reads the diagnostic sets, and warns about those that the data lacks.

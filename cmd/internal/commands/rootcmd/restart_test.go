@@ -119,6 +119,40 @@ func TestRunFromAnAdapterOnTheHubResumesOnANewMachine(t *testing.T) {
 	assert.NotContains(t, lasting(t, "run")["request"], cache)
 }
 
+func TestSubmissionOfARunOnTheHubHasTheDiagnosticSets(t *testing.T) {
+	type pair struct {
+		Premise    string `parquet:"premise"`
+		Hypothesis string `parquet:"hypothesis"`
+		Sentence1  string `parquet:"sentence1"`
+		Sentence2  string `parquet:"sentence2"`
+		Index      int32  `parquet:"idx"`
+		Label      int64  `parquet:"label"`
+	}
+	var rows bytes.Buffer
+	require.NoError(t, parquet.Write(&rows, []pair{{"a", "b", "a", "b", 0, 0}, {"c", "d", "c", "d", 1, 1}}))
+	hub := serveHub(t)
+	hub.Files = map[string][]byte{}
+	for _, split := range []string{"rte/train", "rte/validation", "rte/test", "axb/test", "axg/test"} {
+		hub.Files[split+"-00000-of-00001.parquet"] = rows.Bytes()
+	}
+	t.Chdir(t.TempDir())
+	t.Setenv("HF_HOME", t.TempDir())
+	run := func(command string) {
+		code, _, log := cmdtest.RunExact(t, nil, testutil.Fields(command)...)
+		require.Zero(t, code, log)
+	}
+	run("train --data o/n --task rte --steps 1 --batch-size 2 --out run")
+
+	t.Setenv("HF_HUB_OFFLINE", "1")
+	run("eval run --submission offline")
+	assert.FileExists(t, "offline/RTE.jsonl")
+
+	t.Setenv("HF_HUB_OFFLINE", "")
+	run("eval run --submission online")
+	assert.FileExists(t, "online/AX-b.jsonl")
+	assert.FileExists(t, "online/AX-g.jsonl")
+}
+
 func TestRestartOfAStayingCoordinatorKeepsItsResult(t *testing.T) {
 	t.Chdir(t.TempDir())
 	const row = `{"source":"a","target":"b"}` + "\n"
