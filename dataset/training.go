@@ -69,9 +69,10 @@ func (t *Training) At(i int) Example {
 }
 
 // Describe logs the number of examples and classes, the smallest class, and the skipped rows. It
-// warns if more than a tenth of the inputs are duplicates, or if a class has only one example.
+// warns if more than a tenth of the inputs are duplicates, or if a class has only one example. For
+// a KShot subset, the latter and the skipped rows refer to all examples, because they concern the files.
 func (t *Training) Describe(findings *Findings, log *slog.Logger) {
-	t.Skipped.Warn(t.Len(), findings, log.With(TaskAttr(t.Task.Name()), "split", splitTrain))
+	t.Skipped.Warn(t.store.n, findings, log.With(TaskAttr(t.Task.Name()), "split", splitTrain))
 	if !t.Task.spec.superGLUE { // ReCoRD has an example per answer.
 		inputs := map[[16]byte]bool{}
 		var empty, emptyTargets int
@@ -101,19 +102,16 @@ func (t *Training) Describe(findings *Findings, log *slog.Logger) {
 
 	attrs := []any{TaskAttr(t.Task.Name()), "examples", t.Len()}
 	if names := t.Task.LabelNames(); names != nil {
-		counts := make([]int, len(names))
-		for i := range t.Len() {
-			for _, class := range t.Task.Classes(t.Template, t.At(i)) {
-				counts[class]++
-			}
-		}
-
+		counts := t.countClasses(t.Len(), t.At)
 		n := slices.Min(counts)
 		attrs = append(attrs, "classes", len(names),
 			"smallest_class", names[slices.Index(counts, n)], "smallest_class_size", n)
 
-		if n == 1 && t.Len() > 2*len(names) {
-			log.Warn("a class has only one example; check its spelling", "class", names[slices.Index(counts, n)])
+		if t.chosen != nil {
+			counts = t.countClasses(t.store.n, t.store.at)
+		}
+		if slices.Min(counts) == 1 && t.store.n > 2*len(names) {
+			log.Warn("a class has only one example; check its spelling", "class", names[slices.Index(counts, 1)])
 		}
 		if t.Task.MultiLabel() {
 			attrs = append(attrs, "multi_label", true)
@@ -121,6 +119,17 @@ func (t *Training) Describe(findings *Findings, log *slog.Logger) {
 	}
 
 	log.Info("training data", attrs...)
+}
+
+// countClasses returns how many of n examples belong to each class.
+func (t *Training) countClasses(n int, at func(int) Example) []int {
+	counts := make([]int, len(t.Task.LabelNames()))
+	for i := range n {
+		for _, class := range t.Task.Classes(t.Template, at(i)) {
+			counts[class]++
+		}
+	}
+	return counts
 }
 
 // KShot samples k examples uniformly without replacement and returns them in file order. The sample
