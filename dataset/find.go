@@ -22,6 +22,13 @@ var splitNames = map[string][]string{
 	splitTest:  {"test"},
 }
 
+// matchedNames lists the stems that apply if a split has no other file. MNLI has a matched and a
+// mismatched version of these splits, and the matched one has the genres of the training data.
+var matchedNames = map[string][]string{
+	splitVal:  {"validation_matched", "dev_matched"},
+	splitTest: {"test_matched"},
+}
+
 // splitFiles lists the files of a split in order. The caller must call close.
 type splitFiles struct {
 	fsys  fs.FS
@@ -115,7 +122,11 @@ func filesOf(fsys fs.FS, dir string, task Task, split string) ([]string, error) 
 	if task.spec.diagnostic && split == splitTest { // SuperGLUE publishes AX-b/AX-b.jsonl.
 		stems = append([]string{task.Title()}, stems...)
 	}
-	for _, name := range stems {
+	for _, name := range slices.Concat(stems, matchedNames[split]) {
+		if found != nil && !slices.Contains(stems, name) {
+			break
+		}
+
 		shards := map[string][]string{} // Shards are grouped by format.
 		for _, e := range entries {
 			stem, format, compression, ok := rows.FormatOf(e.Name())
@@ -162,16 +173,31 @@ func filesOf(fsys fs.FS, dir string, task Task, split string) ([]string, error) 
 
 	table := displayPath(fsys, path.Join(dir, split+".tsv"))
 	err = &fs.PathError{Op: "open", Path: displayPath(fsys, path.Join(dir, split+".jsonl")), Err: fs.ErrNotExist}
-	var similar []string // These have names such as src-train.txt and tgt-train.txt.
-	for _, e := range entries {
-		if !e.IsDir() && SplitOfFile(e.Name()) == split {
-			similar = append(similar, displayPath(fsys, path.Join(dir, e.Name())))
-		}
-	}
-	if len(similar) == 2 {
+	if similar := similarFiles(fsys, dir, split); len(similar) == 2 { // They may be src-train.txt and tgt-train.txt.
 		return nil, fmt.Errorf("%w; %s", err, JoinAdvice(similar[0], similar[1], table))
 	}
 	return nil, err
+}
+
+// SimilarFiles lists the task's files that mention a split in their names, such as dev_r1.jsonl. It
+// serves advice on a missing split, and so ignores errors.
+func SimilarFiles(fsys fs.FS, task Task, split string) []string {
+	in, dir, done, err := findTask(fsys, task)
+	if err != nil {
+		return nil
+	}
+	defer done()
+	return similarFiles(in, dir, split)
+}
+
+func similarFiles(fsys fs.FS, dir, split string) (names []string) {
+	entries, _ := fs.ReadDir(fsys, dir)
+	for _, e := range entries {
+		if !e.IsDir() && SplitOfFile(e.Name()) == split {
+			names = append(names, displayPath(fsys, path.Join(dir, e.Name())))
+		}
+	}
+	return names
 }
 
 // JoinAdvice tells how to convert two line-aligned files to a table with the columns of [Pairs].

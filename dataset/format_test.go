@@ -323,3 +323,36 @@ func TestParquetColumns(t *testing.T) {
 		assert.Equal(t, want, got, source)
 	}
 }
+
+func TestParquetFloatsKeepTheirShortestText(t *testing.T) {
+	type row struct {
+		Score  float32   `parquet:"score"`
+		Scores []float32 `parquet:"scores,list"`
+		Double float64   `parquet:"double"`
+	}
+	var data bytes.Buffer
+	require.NoError(t, parquet.Write(&data, []row{{3.8, []float32{0.2, 5, 1e-5}, 3.799999952316284}}))
+
+	task := must(NewTask(TaskConfig{Name: "x", Source: "{scores}; {double}", Answer: "score"}))
+	split := must(Load(fstest.MapFS{"train.parquet": {Data: data.Bytes()}}, task, "train", ""))
+	assert.Equal(t, "0.2, 5.0, 1e-05; 3.799999952316284", split.Train[0].Source)
+	assert.Equal(t, "3.8", split.Train[0].Target)
+}
+
+func TestMatchedSplits(t *testing.T) {
+	task := must(NewTask(TaskConfig{Name: "mnli", Source: "{x}", Answer: "y"}))
+	for _, c := range []struct{ split, want, others string }{
+		{"val", "validation_matched-00000-of-00001.csv", "validation_mismatched-00000-of-00001.csv"},
+		{"val", "dev_matched.csv", "dev_mismatched.csv"},
+		{"test", "test_matched.csv", "test_mismatched.csv dev_matched.csv"},
+		{"val", "dev.csv", "dev_matched.csv val_matched.jsonl"},
+	} {
+		fsys := fstest.MapFS{}
+		for _, name := range strings.Fields("train.csv " + c.want + " " + c.others) {
+			fsys[name] = &fstest.MapFile{Data: []byte("x,y\n" + name + ",b\n")}
+		}
+		split, err := Load(fsys, task, c.split, "")
+		require.NoError(t, err, c.want)
+		assert.Equal(t, c.want, split.Eval[0].Source)
+	}
+}

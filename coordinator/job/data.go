@@ -138,7 +138,7 @@ func (j *Job) loadData(settings *Settings, logger *slog.Logger) (*training, erro
 		t.objectives = append(t.objectives, j.objective(s, task, t.template, t.linearHead))
 	}
 
-	j.Eval, err = j.loadEvalSet(t.template, "", t.linearHead, s)
+	j.Eval, err = j.loadEvalSet(t.template, "", t.linearHead, s, logger)
 	if err != nil {
 		return nil, err
 	}

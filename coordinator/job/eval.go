@@ -16,7 +16,9 @@ import (
 
 // loadEval reads a task's evaluation split. It returns nil if evaluation is disabled or the data
 // has no validation split.
-func (j *Job) loadEval(task dataset.Task, tmpl dataset.Template, s Settings) (*dataset.Split, error) {
+func (j *Job) loadEval(task dataset.Task, tmpl dataset.Template, s Settings, logger *slog.Logger) (
+	*dataset.Split, error,
+) {
 	if s.EvalEvery < 0 {
 		return nil, nil
 	}
@@ -33,6 +35,10 @@ func (j *Job) loadEval(task dataset.Task, tmpl dataset.Template, s Settings) (*d
 			return nil, err
 		}
 		if !exists {
+			if similar := dataset.SimilarFiles(fsys, task, "val"); similar != nil {
+				logger.Warn("ignoring files that are named like a validation split; to use one, pass it with "+
+					"--val-data, or name it under files in the task config", "files", strings.Join(similar, " "))
+			}
 			return nil, nil
 		}
 	}
@@ -130,10 +136,12 @@ type EvalSet struct {
 
 // loadEvalSet reads the evaluation splits of the job's tasks, with an instruction before each
 // source. The set is empty without evaluation.
-func (j *Job) loadEvalSet(tmpl dataset.Template, instruction string, head bool, s Settings) (*EvalSet, error) {
+func (j *Job) loadEvalSet(tmpl dataset.Template, instruction string, head bool, s Settings, logger *slog.Logger) (
+	*EvalSet, error,
+) {
 	set := &EvalSet{job: j}
 	for _, task := range j.Tasks {
-		split, err := j.loadEval(task.WithPrefix(instruction), tmpl, s)
+		split, err := j.loadEval(task.WithPrefix(instruction), tmpl, s, logger)
 		if err != nil {
 			return nil, err
 		}
@@ -215,7 +223,7 @@ func (j *Job) loadUntuned(t *training, s Settings, logger *slog.Logger) (*EvalSe
 			"labels", len(task.LabelNames()), "max_labels", fewLabels, "multi_label", task.MultiLabel())
 		return nil, nil
 	}
-	return j.loadEvalSet(template, s.UntunedInstruction(j.Tasks, template), false, s)
+	return j.loadEvalSet(template, s.UntunedInstruction(j.Tasks, template), false, s, logger)
 }
 
 // Len returns the number of examples.

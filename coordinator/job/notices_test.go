@@ -69,6 +69,32 @@ func TestNoticesRevealNoLabel(t *testing.T) {
 	assert.NotContains(t, notices, "hunter2")
 }
 
+func TestFewShotSampleDoesNotBlameTheSpelling(t *testing.T) {
+	task := dataset.TaskConfig{Name: "t", Source: "{x}", Answer: "y"}
+	task.Labels = []dataset.Label{{Data: "a"}, {Data: "b"}}
+	for rare, wantWarning := range map[int]bool{1: true, 2: false} {
+		s := settingsOf(t, task, "x,y\n"+strings.Repeat("1,a\n", 10)+strings.Repeat("2,b\n", rare))
+		s.Shots = 6
+		for seed := range uint64(5) {
+			s.Seed = seed
+			j, err := job.Load(s, slog.New(slog.DiscardHandler))
+			require.NoError(t, err)
+			warns := strings.Contains(fmt.Sprint(j.Notices), "spelling")
+			assert.Equal(t, wantWarning, warns, "%d examples in the data, seed %d", rare, seed)
+		}
+	}
+}
+
+func TestUnusedValidationFilesAreNamed(t *testing.T) {
+	s := settingsOf(t, dataset.TaskConfig{Name: "t", Source: "{x}", Answer: "y"}, "x,y\na,b\n")
+	testutil.WriteFile(t, filepath.Join(s.Data, "dev_r1.csv"), []byte("x,y\nc,d\n"))
+
+	var logged strings.Builder
+	_, err := job.Load(s, slog.New(slog.NewTextHandler(&logged, nil)))
+	require.NoError(t, err)
+	assert.Contains(t, logged.String(), "dev_r1.csv")
+}
+
 func TestFullRankPromptCausesAWarning(t *testing.T) {
 	noticesAtRank := func(rank int) string {
 		s := job.PaperSettings()

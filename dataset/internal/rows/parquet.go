@@ -141,6 +141,10 @@ func appendJSON(b []byte, v reflect.Value) ([]byte, error) {
 		f, _ := decimal.Float64()
 		v = reflect.ValueOf(f)
 	}
+	if v.Kind() == reflect.Float32 { // A plain conversion would turn 3.8 into 3.799999952316284.
+		f, _ := strconv.ParseFloat(strconv.FormatFloat(v.Float(), 'e', -1, 32), 64)
+		v = reflect.ValueOf(f)
+	}
 
 	switch v.Kind() {
 	case reflect.Bool:
@@ -149,7 +153,7 @@ func appendJSON(b []byte, v reflect.Value) ([]byte, error) {
 		return strconv.AppendInt(b, v.Int(), 10), nil
 	case reflect.Uint, reflect.Uint8, reflect.Uint16, reflect.Uint32, reflect.Uint64:
 		return strconv.AppendUint(b, v.Uint(), 10), nil
-	case reflect.Float32, reflect.Float64:
+	case reflect.Float64:
 		if f := v.Float(); !math.IsNaN(f) && !math.IsInf(f, 0) {
 			return append(b, pythonFloat(f)...), nil
 		}

@@ -30,6 +30,14 @@ func TestGuideToThePaper(t *testing.T) {
 		startIn(t, path, "/bin/sh", "-ec", "cd \"$0\"\n"+commands, dir).mustEnd(0)
 	}
 
+	// A local directory stands in for GLUE on the hub.
+	glue := filepath.Join(dir, "nyu-mll/glue/sst2")
+	require.NoError(t, os.MkdirAll(glue, 0o755))
+	for _, split := range []string{"train", "validation"} {
+		testutil.WriteFile(t, filepath.Join(glue, split+".csv"), []byte("sentence,label\nbad,0\ngood,1\n"))
+	}
+	testutil.WriteFile(t, filepath.Join(dir, "sst2.toml"), []byte(blocksOf(t, page, "toml")[0]))
+
 	for _, block := range blocksOf(t, page, "sh") {
 		run(block)
 	}
