@@ -19,7 +19,7 @@ func TestManAndCompletion(t *testing.T) {
 	for name, want := range map[string]string{
 		"dpt.1":            "dpt-coord(1)",
 		"dpt-train.1":      "</s>",
-		"dpt-coord.1":      "workers to wait for",
+		"dpt-coord.1":      "workers before training starts",
 		"dpt-coord-list.1": "replicas",
 		"dpt-worker.1":     "coordinator",
 	} {
