@@ -105,6 +105,8 @@ func (e *Engine) SlowBF16() string {
 		return ""
 	case e.kernels.matmul[bf16] == nil:
 		return "this build has no bfloat16 instructions for this CPU"
+	case syscpu.X86.HasAMXTile && !syscpu.X86.HasAMXBF16:
+		return "GODEBUG disables AMX"
 	case syscpu.X86.HasAMXTile: // Of the CPUs with AVX-512 BF16, only these were measured.
 		return "AMX is disabled; it needs Linux 5.16 or later, and a sandbox must allow arch_prctl"
 	default:
