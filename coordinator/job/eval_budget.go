@@ -211,6 +211,10 @@ func (l *loader) scheduleEvaluations() (err error) {
 	if plan.count > 0 {
 		count := int64(plan.count)
 		spec.EvalEvery = (spec.Steps + count - 1) / count
+		// A run that an earlier version has started had another budget, and must still resume.
+		if s.started != nil && s.started.Steps == spec.Steps && s.started.EvalEvery > 0 {
+			spec.EvalEvery = s.started.EvalEvery
+		}
 	}
 	if s.AutoStop {
 		spec.StopAfter = l.train.stepsToReadAll(s, spec.StepsPerEpoch)
@@ -238,5 +242,6 @@ func (s *Settings) KeepEvalSamples(stored []byte) {
 		s.FitEvalSamples = false
 		s.EvalSample = spec.EvalSample
 		s.SkipUntuned = spec.UntunedTemplate == ""
+		s.started = &spec
 	}
 }

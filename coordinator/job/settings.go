@@ -110,6 +110,9 @@ type Settings struct {
 	// InitialAdapter describes Init as it was when these settings were resolved, so that repeating the
 	// command resolves the same ones. It may be nil.
 	InitialAdapter *SavedAdapter `json:",omitempty"`
+
+	// started is the spec of the run that these settings resume, if KeepEvalSamples has been called.
+	started *Spec
 }
 
 // AdapterConfig and OptimizerConfig name the components' configs where they are embedded.

@@ -198,6 +198,17 @@ func TestExtendedJobKeepsItsSample(t *testing.T) {
 	assert.NoError(t, job.CheckResume(first.Canonical(), load(t, s).Spec))
 }
 
+func TestResumedJobKeepsTheIntervalOfAnotherBudget(t *testing.T) {
+	request := pairs(t, map[string]int{"train": 20, "val": 3000})
+	request.Steps = 100
+	s := loadSettings(t, request)
+	started := load(t, s).Spec
+	started.EvalEvery--
+
+	s.KeepEvalSamples(started.Canonical())
+	assert.Equal(t, started, load(t, s).Spec)
+}
+
 func TestLongJobChoosesItsStateOnTheWholeSplit(t *testing.T) {
 	request := pairs(t, map[string]int{"train": 20, "val": 3000})
 	request.Steps = 10_000
