@@ -3,6 +3,7 @@ package worker
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"sync/atomic"
 	"testing"
@@ -251,6 +252,29 @@ func TestHowLongAWorkerWaits(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestStayingWorkerOutlastsASweepsUnloadableRuns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const limit = 2 * time.Minute
+		const runs, timePerRun = 10, time.Minute
+		began := time.Now()
+		offerRun := func(stream coordpb.Coordinator_SessionServer) error {
+			run := min(time.Since(began)/timePerRun, runs) // The last run stays.
+			welcome := &coordpb.Welcome{
+				JobId: fmt.Sprint("run-", int(run)), ModelDigest: []byte("invalid"),
+				HeartbeatIntervalMs: 1000, HeartbeatTimeoutMs: 60_000,
+			}
+			_ = stream.Send(&coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_Welcome{Welcome: welcome}})
+			time.Sleep(time.Second)
+			return refuses(stream)
+		}
+
+		coordinator := &visitedCoordinator{first: offerRun, later: offerRun}
+		assert.Error(t, runAgainst(t, coordinator, Config{Stay: true, WaitTimeout: limit}))
+		lastRunBegan := began.Add(runs * timePerRun)
+		assert.WithinDuration(t, lastRunBegan.Add(limit), time.Now(), 2*maxReload)
+	})
 }
 
 func TestFailuresToLoadAreRetriedWithBackoff(t *testing.T) {

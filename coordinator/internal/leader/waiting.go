@@ -166,13 +166,13 @@ func (jr *jobRun) limitSweepRun() {
 
 	available := len(jr.available())
 	hadGroup := jr.gen != nil || jr.recovery.failed != nil
-	blocked := !hadGroup && jr.unsuitable && available < jr.requiredWorkers()
+	blocked := !hadGroup && len(jr.rejections) > 0 && available < jr.requiredWorkers()
 	switch {
 	case !jr.rejected.Lasts(blocked, rejectedTimeout):
 	case jr.workers.AnyJoining(jr.rejected.ExceededAt()): // Loading the model can take minutes.
 	case available >= jr.cfg.MinNodes:
 		jr.started = true
-	default:
+	case jr.unsuitable:
 		jr.failJob(jr.committedStep(), "no worker can run the job: "+jr.describeRejections())
 	}
 }

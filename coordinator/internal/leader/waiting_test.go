@@ -56,6 +56,18 @@ func TestSweepStartsWithoutItsRejectedWorkers(t *testing.T) {
 	assert.Equal(t, 1, f.leader.run.requiredWorkers())
 }
 
+func TestSweepStartsWithoutAWorkerThatHasAnotherModel(t *testing.T) {
+	f := newSweepFleet(t, 2)
+	f.connect(0, f.ready("n"))
+	other := f.ready("n")
+	other.ModelDigest = make([]byte, 32)
+	f.connect(1, other)
+	require.Len(t, f.ended, 1)
+
+	f.outwaitRejections(t)
+	assert.Equal(t, 1, f.leader.run.requiredWorkers())
+}
+
 func TestSweepWaitsForAPreemptedWorker(t *testing.T) {
 	f := newFleet(t, 1)
 	f.leader.cfg.InSweep = true
