@@ -192,6 +192,14 @@ func (g *generation) computeTimeout(step *stepProgress, r *rankProgress, speed f
 	}
 
 	cost := max(r.cost, r.worker.Leftover) // The factor leaves time for both.
+	if cost == 0 && !g.anyMeasured() {
+		// After a failover, a worker whose share is cached may still be computing a later step for the
+		// previous leader. This leader does not know that work, so it assumes an average share.
+		for _, microBatch := range step.plan.Costs {
+			cost += microBatch
+		}
+		cost /= len(step.ranks)
+	}
 	expected = time.Duration(float64(time.Second) * float64(cost) / speed)
 	if r.worker.Speed == 0 {
 		return stragglerGrace + unmeasuredFactor*expected, expected

@@ -10,6 +10,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
+	"github.com/dptune/dpt/coordinator/job"
 )
 
 // With a minimum of two workers, a straggler is suspended only if a spare is available or it has
@@ -162,4 +163,16 @@ func TestRetriedWorkerGetsOneMicroBatch(t *testing.T) {
 
 	assert.Len(t, f.nextPlan(slow).Shard, 1)
 	assert.Empty(t, f.nextPlan(slow).Shard)
+}
+
+// The worker may be computing a later step for the previous leader, which this one cannot know.
+func TestCachedShareGetsTheTimeOfAnAverageOneAfterAFailover(t *testing.T) {
+	cached := &rankProgress{worker: &tracker.Worker{}}
+	step := &stepProgress{
+		plan:         &job.StepPlan{Costs: []int{100, 300}},
+		ranks:        []*rankProgress{cached, {worker: &tracker.Worker{}}},
+		slowestSpeed: 100,
+	}
+	_, expected := new(generation).computeTimeout(step, cached, 1)
+	assert.Equal(t, 2*time.Second, expected)
 }
