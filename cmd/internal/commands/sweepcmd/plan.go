@@ -78,13 +78,17 @@ func (f *sweeper) loadSpec(
 
 // checkReusable returns an error unless a run's directory holds the job that would train now.
 func (f *sweeper) checkReusable(ctx context.Context, r *run) error {
-	reload := func(s job.Settings, logger *slog.Logger) (*job.Job, error) { return job.Reload(s, nil, logger) }
+	stored := r.file.Settings.Canonical()
+	reload := func(s job.Settings, logger *slog.Logger) (*job.Job, error) {
+		s.KeepEvalSamples(stored) // The coordinator does the same when the run resumes.
+		return job.Reload(s, nil, logger)
+	}
 	spec, err := f.loadSpec(ctx, r.settings, reload)
 	if err != nil {
 		return err
 	}
 
-	diff, err := job.DiffSpec(r.file.Settings.Canonical(), spec)
+	diff, err := job.DiffSpec(stored, spec)
 	if diff != "" {
 		return fault.Permanent(fmt.Errorf("its directory holds another job: %s; move that out of %s, restore the "+
 			"files, or use another --out", diff, f.out))

@@ -256,3 +256,19 @@ func TestDryRunStatesTheCost(t *testing.T) {
 	assert.Regexp(t, `Total: 12 steps, \d.* on this machine, plus 6 runs of full fine-tuning`, stdout.String())
 	assert.NoDirExists(t, out)
 }
+
+func TestRunWithTheEvaluationBudgetOfAnotherVersionIsReusable(t *testing.T) {
+	enterProject(t)
+	f, runs, err := resolve(t, ownData+"--label-column label --steps 100 --seed 1 --lrs 0.1")
+	require.NoError(t, err)
+	r := runs[0]
+	started, err := f.loadSpec(t.Context(), r.settings, job.Load)
+	require.NoError(t, err)
+	started.EvalEvery--
+	r.file = &outputs.JobFile{Settings: started}
+
+	assert.NoError(t, f.checkReusable(t.Context(), r))
+
+	writeRows(t, "other")
+	assert.ErrorContains(t, f.checkReusable(t.Context(), r), "holds another job")
+}
