@@ -99,7 +99,7 @@ func writeScores(w io.Writer, res *outputs.Outcome) (err error) {
 		fmt.Fprintf(w, "Cross-validated scores on %d held-out examples; the saved head was then fitted to all %d:\n",
 			e.Examples, res.Settings.TrainExamples)
 	} else if res.Settings.MaxEvalSamples > 0 {
-		fmt.Fprintf(w, "Scores on a sample of %d examples of split %s (dpt eval scores all of it):\n",
+		fmt.Fprintf(w, "Scores on a sample of %d examples of split %s (for the whole split, run dpt eval):\n",
 			res.Settings.EvalExamples, e.Split)
 	} else {
 		fmt.Fprintf(w, "Scores on the %d examples of split %s:\n", res.Settings.EvalExamples, e.Split)
