@@ -69,11 +69,19 @@ def without_samples(snapshot):
     return content + hashlib.sha256(content).digest()
 
 
-def copy_state(source, destination):
-    """Copies the least that dpt needs from a state directory: the format and the newest snapshot."""
-    newest = max(source.glob("snapshots/*.snapshot"), key=lambda path: path.stat().st_mtime)
+def save_state(source, destination):
+    """Saves the least that dpt needs from a state directory: the format and the newest snapshot.
+
+    A run writes its first snapshot after about 256 steps. Until then, the destination is left as it is.
+    """
+    newest = max(source.glob("snapshots/*.snapshot"), key=lambda path: path.stat().st_mtime, default=None)
+    if newest is None:
+        return
+    snapshot = without_samples(newest.read_bytes())
+
+    shutil.rmtree(destination, ignore_errors=True)
     (destination / "snapshots").mkdir(parents=True)
-    (destination / "snapshots" / newest.name).write_bytes(without_samples(newest.read_bytes()))
+    (destination / "snapshots" / newest.name).write_bytes(snapshot)
     shutil.copy(source / "format", destination)
 
 
@@ -98,9 +106,10 @@ def collect(run, commit, cpu_seconds):
     result_path.write_text(json.dumps(result, indent=1) + "\n")
 
     saved_state = result_path.with_suffix(".state")
-    shutil.rmtree(saved_state, ignore_errors=True)
-    if not job["finished"]:
-        copy_state(Path(run, "state"), saved_state)
+    if job["finished"]:
+        shutil.rmtree(saved_state, ignore_errors=True)
+    else:
+        save_state(Path(run, "state"), saved_state)
 
 
 def table(runs):
