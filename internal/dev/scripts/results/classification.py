@@ -4,7 +4,7 @@
 Usage: classification.py DPT DATA WORK [EXPERIMENT...]
 
 DPT is the binary. DATA holds the published files of the data sets, and WORK receives the runs. Each
-experiment writes EXPERIMENT.json to docs/results/classification. The experiments are:
+experiment appends a line to docs/results/classification/runs.jsonl. The experiments are:
 
     SET.default     dpt train without flags, scored on the test split
     SET.tfidf       TF-IDF and a linear SVM, scored on the test split
@@ -28,7 +28,7 @@ import sys
 import time
 
 import sections
-from results import experiments
+from results import experiments, store
 
 os.environ.update(OMP_NUM_THREADS="1", OPENBLAS_NUM_THREADS="1", TOKENIZERS_PARALLELISM="false")
 
@@ -210,7 +210,7 @@ def measure(experiment):
 
 
 def render():
-    done = {p.stem: json.loads(p.read_text()) for p in RESULTS.glob("*.json")}
+    done = store.read(RESULTS)
     rows = []
     for name, title in TITLES.items():
         ours = done[f"{name}.default"]
@@ -224,7 +224,6 @@ def render():
 
 if __name__ == "__main__":
     DPT, DATA, WORK = sys.argv[1], *map(pathlib.Path, sys.argv[2:4])
-    RESULTS.mkdir(exist_ok=True)
     for experiment in sys.argv[4:]:
-        (RESULTS / f"{experiment}.json").write_text(json.dumps(measure(experiment), indent=1) + "\n")
+        store.append(RESULTS, experiment, measure(experiment))
     render()

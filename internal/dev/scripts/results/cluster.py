@@ -13,7 +13,6 @@ ROOT = pathlib.Path(__file__).resolve().parents[4]
 RESULTS = ROOT / "docs/results/cluster"
 
 METHODS = {"dpt": "DPT", "per-layer": "Per-layer DPT", "slow-link": "Per-layer DPT, rank 4", "lora": "LoRA",
-           "per-layer-short": "Per-layer DPT, short texts", "per-layer-long": "Per-layer DPT, long texts",
            "evaluation": "DPT, evaluation"}
 NETWORKS = {"lan": "LAN", "lan-dilated": "LAN, dilated", "wan": "WAN", "wan-dilated": "WAN, dilated",
             "wan-loss": "WAN, 1% loss", "wan-nat": "WAN, all behind NAT"}
@@ -178,15 +177,6 @@ def write_calibration():
     sections.write_table("real", ["Method", "Workers", "Real T5-Base, ms", "Delay, ms", "Difference"], rows)
 
 
-def write_host():
-    runs = {run["method"]: run for run in read("gpu_host")}  # A later run replaces an earlier one.
-    header = ["Method", "Micro-batch", "Download, MB", "GPU idle, ms", "CPU while idle, ms"]
-    sections.write_table("host", header, [
-        [METHODS[method], run["micro_batch"], f"{run['download_mb']:.0f}",
-         f"{run['idle_ms']:.0f}", f"{run['idle_cpu_ms']:.0f}"]
-        for method, run in sorted(runs.items()) if "idle_ms" in run])
-
-
 def write_estimates():
     runs = read("gpu_estimates")
     one_gpu = {run["model"]: run["step_ms"] for run in runs if run["network"] == "LAN" and run["workers"] == 1}
@@ -235,5 +225,4 @@ if __name__ == "__main__":
     plot_scaling(results)
     write_calibration()
     write_estimates()
-    write_host()
     preemption()

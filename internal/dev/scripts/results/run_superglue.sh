@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Train on SuperGLUE and store the result as NAME.json in docs/results/superglue.
+# Train on SuperGLUE and store the result as NAME in docs/results/superglue/runs.jsonl.
 #
 #     SUPERGLUE=DIR run_superglue.sh NAME TRAIN_FLAGS...
 #
@@ -11,4 +11,4 @@ shift
 mkdir -p "$out"
 TIMEFORMAT='%U %S'
 { time "${DPT:-bin/dpt}" train --data "$SUPERGLUE" --threads 1 --out "$out" "$@" >"$out.log" 2>&1; } 2>"$out.time"
-python3 "$here/superglue.py" collect "$out" "$here/../../../../docs/results/superglue/$name.json" "$@"
+python3 "$here/superglue.py" collect "$out" "$name" "$@"

@@ -1,18 +1,20 @@
 """Generates the SuperGLUE tables and figures of docs/results from result files.
 
-    superglue.py                           Update the tables and the figures. Needs matplotlib.
-    superglue.py collect RUN OUT FLAGS...  Summarize a run directory. run_superglue.sh calls this.
+    superglue.py                                  Update the tables and the figures. Needs matplotlib.
+    superglue.py collect RUN NAME FLAGS...        Record a run. run_superglue.sh calls this.
+    superglue.py collect-sweep RUN NAME FLAGS...  Record a few-shot sweep. run_sweep.sh calls this.
 
-A result is named SYSTEM-TASK-SEED.json. docs/results/superglue/README.md lists the systems. The
+A run is named SYSTEM-TASK-SEED. docs/results/superglue/runs.jsonl shows the systems. The
 runs of the default recipe are those of experiments.py, except for the whole job on BoolQ.
 """
 
+import fnmatch
 import json
 import sys
 from pathlib import Path
 from statistics import mean, stdev
 
-from results import experiments
+from results import experiments, store
 import sections
 
 ROOT = Path(__file__).resolve().parents[4]
@@ -33,7 +35,7 @@ PAPER_BASE = {"wsc": 67.30, "copa": 56.66, "cb": 78.56}
 PAPER_LARGE = {"wsc": 79.16, "copa": 62.33, "cb": 88.09}
 
 
-def collect(run, out, *flags):
+def collect(run, name, *flags):
     job = json.loads(Path(run, "job.json").read_text())
     evaluations = [json.loads(line) for line in Path(run, "eval.jsonl").open()]
     result = {
@@ -44,11 +46,26 @@ def collect(run, out, *flags):
         "evaluations": [{k: e[k] for k in ("step", "examples", "loss", "metrics", "probe") if k in e}
                         for e in evaluations],
     }
-    Path(out).write_text(json.dumps(result) + "\n")
+    store.append(RESULTS, name, result)
+
+
+def collect_sweep(sweep, name, *flags):
+    """Records a sweep without its paths, which are local, and without its predictions, which quote the data."""
+    def summary(run):
+        keys = "task", "method", "prompt_length", "bottleneck", "shots", "seed", "lr", "trainable_parameters"
+        return {
+            **{key: run["settings"][key] for key in keys if run["settings"][key]},
+            **{key: run[key] for key in ("key", "metrics", "seconds", "state_digest")},
+            "evaluations": [{key: e[key] for key in ("step", "score", "loss")} for e in run["evaluations"]],
+        }
+
+    runs = experiments.read_lines(Path(sweep, "results.jsonl"))
+    store.append(SWEEPS, name, {"flags": " ".join(flags), "runs": list(map(summary, runs))})
 
 
 def load(pattern):
-    return [json.loads(path.read_text()) for path in sorted(RESULTS.glob(pattern + ".json"))]
+    """Returns the runs whose names match a shell pattern."""
+    return [run for name, run in store.read(RESULTS).items() if fnmatch.fnmatchcase(name, pattern)]
 
 
 def defaults(experiment):
@@ -77,7 +94,7 @@ def whole(run):
 
 def untuned(run):
     """Returns the baseline on the whole split. A run scores only a sample of a large split."""
-    for task, metrics in json.loads((RESULTS / "untuned.json").read_text()).items():
+    for task, metrics in store.read(RESULTS)["untuned"]["tasks"].items():
         if f"--task {task}" in run["flags"]:
             return first(metrics)
     return first(run["untuned"])
@@ -111,7 +128,7 @@ def task_row(name, values):
 
 def boolq_run():
     """Returns the default job on BoolQ, which ran on a cluster instead of in experiments.py."""
-    return json.loads((RESULTS / "default-boolq-42.json").read_text())
+    return store.read(RESULTS)["default-boolq-42"]
 
 
 def input_prompt_runs():
@@ -262,7 +279,7 @@ METHODS = dict(dpt="DPT, rank 2", pt="Prompt tuning")
 
 
 def sweep_runs():
-    return [json.loads(line) for path in sorted(SWEEPS.glob("*/results.jsonl")) for line in path.open()]
+    return [run for sweep in store.read(SWEEPS).values() for run in sweep.get("runs", [])]
 
 
 def final_loss(run):
@@ -311,7 +328,7 @@ def few_shot():
         seeds = [first(r["metrics"]) for r in runs if (r["method"], r["lr"], r["task"], r["shots"]) == key]
         return f"{mean(seeds):.1f} ± {stdev(seeds):.1f}" if seeds else "not run"
 
-    baselines = [json.loads((SWEEPS / f"fewshot/untuned-{task}.json").read_text())["accuracy"] for task, _ in columns]
+    baselines = [store.read(SWEEPS)[f"untuned-{task}"]["accuracy"] for task, _ in columns]
     return ["T5-Base", "Rate", *(f"{TASKS[task]}, {shots}" for task, shots in columns)], [
         ["Untuned model", "", *cells(baselines)],
         *([METHODS[method], f"{lr:g}", *(cell(method, lr, *column) for column in columns)]
@@ -369,4 +386,7 @@ def render():
 
 
 if __name__ == "__main__":
-    collect(*sys.argv[2:]) if sys.argv[1:2] == ["collect"] else render()
+    if sys.argv[1:]:
+        {"collect": collect, "collect-sweep": collect_sweep}[sys.argv[1]](*sys.argv[2:])
+    else:
+        render()
