@@ -7,6 +7,7 @@ A run takes many hours, and may be resumed several times. CPU_SECONDS is the sum
 """
 
 import json
+import statistics
 import sys
 from pathlib import Path
 
@@ -49,6 +50,16 @@ def collect(run, commit, cpu_seconds):
     result_path.write_text(json.dumps(result, indent=1) + "\n")
 
 
+def read_runs():
+    return [json.loads(path.read_text()) for path in sorted(RESULTS.glob("*.json"))]
+
+
+def mean_best_accuracy(method):
+    """Returns the best accuracy of a method's runs, averaged over the seeds."""
+    runs = [run for run in read_runs() if run["method"] == method]
+    return statistics.mean(max(e["accuracy"] for e in run["evaluations"]) for run in runs)
+
+
 def table(runs):
     def row(run):
         best = max(run["evaluations"], key=lambda e: e["accuracy"])
@@ -85,7 +96,7 @@ def plot(runs):
 
 
 def render():
-    runs = [json.loads(path.read_text()) for path in sorted(RESULTS.glob("*.json"))]
+    runs = read_runs()
     sections.write_table("rte", *table(runs))
     plot(runs)
 

@@ -14,7 +14,7 @@ import sys
 from pathlib import Path
 from statistics import mean, stdev
 
-from results import experiments, store
+from results import experiments, rte, store
 import sections
 
 ROOT = Path(__file__).resolve().parents[4]
@@ -178,11 +178,17 @@ def costs():
 
 
 def headline():
-    """Shows the rows of scores that the README has room for."""
+    """Shows the rows of scores that the README has room for, and every task that has run with the paper's recipe."""
     header, rows = scores()
-    names = {"Untuned model": "Untuned model", "Paper: DPT": "The paper", "DPT, best step": "dpt, best step",
-             "DPT, last step": "dpt, last step"}
-    return header[:-1], [[names[row[0]], *row[1:-1]] for row in rows if row[0] in names]
+    names = {"Majority class": "Majority class", "Untuned model": "Untuned model", "Paper: DPT": "The paper",
+             "DPT, best step": "Defaults, best step", "DPT, last step": "Defaults, last step"}
+    rows = [[names[row[0]], *row[1:-1]] for row in rows if row[0] in names]
+
+    papers_recipe = {task: average("paper", task, best) for task in TASKS if load(f"paper-{task}-*")}
+    papers_recipe["rte"] = rte.mean_best_accuracy("dpt")
+    rows.append(["Paper's settings, best step",
+                 *(f"{papers_recipe[task]:.1f}" if task in papers_recipe else "" for task in TASKS), ""])
+    return header[:-1], rows
 
 
 def boolq_curve():
