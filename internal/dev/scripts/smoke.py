@@ -171,6 +171,10 @@ def cluster():
     script("bench/cluster.py", *flags, "--minutes=1", "preemption", "dpt,torchrun-fork:1")
 
 
+def endurance():
+    script("bench/endurance.py", DATA / "superglue", "--steps=1500", "--queries", "1000", "50")
+
+
 def classification():
     sample_files("poem-sentiment/*.tsv", 60)
     script("results/classification.py", DPT, "data", "work", "poem.default", "poem.tfidf", "poem.sklearn",
@@ -203,7 +207,7 @@ def superglue():
 
 RUNS = {function.__name__: function for function in (
     install, tables, real, layers, export, prefixes, templates, tokenizers, summarization, chat, replies, peer,
-    cluster, classification, runners, superglue)}
+    cluster, endurance, classification, runners, superglue)}
 
 
 def copy_checkout():

@@ -33,6 +33,12 @@ class Link:
     buffer_ms: float = 100
 
 
+def build():
+    """Returns the version of the programs, and their commit if they know it."""
+    lines = subprocess.check_output([BIN / "dpt", "--version"], text=True).splitlines()
+    return ", ".join(line for line in lines if line.startswith(("dpt ", "commit ")))
+
+
 def address(host):
     return f"10.77.0.{host + 1}"
 
