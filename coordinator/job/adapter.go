@@ -88,7 +88,7 @@ func (s Settings) CheckFamily(family Family) error {
 			"google/flan-t5-small", s.Model))
 	case family == Decoder && (s.FineTunes() || s.NeedsHead() || s.Head == HeadLinear):
 		return fault.Permanent(fmt.Errorf("model %s is decoder-only, and supports neither full fine-tuning nor a "+
-			"linear head; choose method dpt or lora, which can rank labels", s.Model))
+			"linear head; choose method per-layer-dpt, dpt or lora, which can rank labels", s.Model))
 	}
 	return nil
 }
@@ -140,7 +140,7 @@ func (t *training) classCounts() *adapter.Classes {
 // tens of times as many parameters as the paper's DPT, so it must not pass under that name.
 func MethodLabel(method, promptLayers string) string {
 	if (adapter.Options{PromptLayers: promptLayers}).PerLayer() {
-		return "per-layer " + method
+		return "per-layer-" + method
 	}
 	return method
 }

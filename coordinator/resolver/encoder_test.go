@@ -50,6 +50,14 @@ func TestEncoderContinuesWithDPTOnManyShortTexts(t *testing.T) {
 	assert.Less(t, int64(spec.Patience)*spec.EvalEvery, spec.Steps, "the job cannot stop early")
 }
 
+func TestNamingTheEncodersDefaultMethodChangesNothing(t *testing.T) {
+	request := labeledTexts(t, 2100, shortText)
+	want := loadSettings(t, request)
+
+	request.Method = adapter.PerLayerDPT
+	assert.Equal(t, want, loadSettings(t, request))
+}
+
 func TestEncoderOnlyFitsHead(t *testing.T) {
 	many := labeledTexts(t, 2100, shortText)
 	with := func(change func(*resolver.Request)) resolver.Request {

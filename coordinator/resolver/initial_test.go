@@ -37,3 +37,22 @@ func TestOptimizerComesFromTheInitialAdapter(t *testing.T) {
 		assert.True(t, s.EvalFirst, name)
 	}
 }
+
+func TestInitialAdapterDoesNotChangeANamedMethod(t *testing.T) {
+	for _, c := range []struct{ method, savedLayers, want string }{
+		{"", "decoder", "decoder"},
+		{"per-layer-dpt", "decoder", "decoder"},
+		{"per-layer-dpt", "", "all"},
+		{"dpt", "all", "input"},
+	} {
+		initial := &job.SavedAdapter{Path: "run"}
+		initial.Method = "dpt"
+		initial.PromptLayers = c.savedLayers
+		initial.Bottleneck = 2
+		request := resolver.Request{Init: initial.Path, Method: c.method, Task: "pairs", Recipe: resolver.Standard}
+
+		s, err := resolver.Resolve(request, resolver.Inputs{Family: job.EncoderDecoder, Dim: 64, Initial: initial})
+		require.NoError(t, err, "%+v", c)
+		assert.Equal(t, c.want, s.PromptLayers, "%+v", c)
+	}
+}

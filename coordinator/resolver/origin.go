@@ -1,6 +1,9 @@
 package resolver
 
-import "fmt"
+import (
+	"fmt"
+	"slices"
+)
 
 // Origin records the value of a setting and where it came from. If a Request can choose the
 // setting, choosing this value gives the same job.
@@ -22,6 +25,8 @@ type candidate[T any] struct {
 	value  T
 	source string
 }
+
+func (c candidate[T]) applies() bool { return c.source != "" }
 
 // because returns a candidate that always applies.
 func because[T any](value T, source string) candidate[T] { return candidate[T]{value, source} }
@@ -51,7 +56,7 @@ func chosenOptional[T any](value *T) candidate[T] {
 // firstThatApplies returns the first candidate that applies, or else the zero value as the default.
 func firstThatApplies[T any](candidates []candidate[T]) candidate[T] {
 	for _, c := range candidates {
-		if c.source != "" {
+		if c.applies() {
 			return c
 		}
 	}
@@ -63,4 +68,10 @@ func pick[T any](r *resolver, name string, candidates ...candidate[T]) T {
 	winner := firstThatApplies(candidates)
 	r.Origins = append(r.Origins, Origin{Name: name, Value: fmt.Sprint(winner.value), Source: winner.source})
 	return winner.value
+}
+
+// reportAs replaces the value in the origin of a setting that has been picked.
+func (r *resolver) reportAs(name, value string) {
+	index := slices.IndexFunc(r.Origins, func(origin Origin) bool { return origin.Name == name })
+	r.Origins[index].Value = value
 }

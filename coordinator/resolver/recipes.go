@@ -89,20 +89,6 @@ func (r *resolver) isShortDPT() bool {
 	return newDPT && r.methodForEncoder().value == prompt.DPT
 }
 
-// defaultPromptLayers applies if DPT gets a prompt at every layer instead of only at the input.
-func (r *resolver) defaultPromptLayers() candidate[string] {
-	// Per-layer prompts are not token embeddings, and have only one initialization.
-	initializesEmbeddings := r.request.InitFrom != "" || r.request.InitText != ""
-	applies := r.isLowRankPrompt() && r.defaults.perLayerDPT && !initializesEmbeddings
-	return when(applies, because(adapter.LayersAll, r.defaults.source))
-}
-
-// choosesPerLayer reports whether the user or the initial adapter asks for per-layer prompts.
-func (r *resolver) choosesPerLayer() bool {
-	layers := firstThatApplies([]candidate[string]{chosen(r.request.PromptLayers), r.inheritedPromptLayers()})
-	return adapter.Options{PromptLayers: layers.value}.PerLayer()
-}
-
 // defaultLoRARank is also PEFT's default.
 const defaultLoRARank = 8
 
@@ -273,7 +259,7 @@ func (r *resolver) recipeDefaults() defaults {
 		d = d.forLinearHead(r.Method)
 	case r.Family == job.EncoderDecoder && r.isSuperGLUE():
 		d = d.forSuperGLUE(r.hasTask("record"))
-		if !r.choosesPerLayer() {
+		if !isPerLayer(r.requestedPromptLayers().value) {
 			d = d.forInputPrompt()
 		}
 	case r.Family == job.EncoderDecoder && r.Method == adapter.MethodLoRA:

@@ -57,13 +57,14 @@ type Request struct {
 	// optimizer and learning rate become the defaults, and it is the result unless training improves on
 	// it. Without it, the adapter is new.
 	Init string
-	// Method is "dpt", "pt", "respt", "svd", "lora", "head" or "ft". It defaults to "dpt", or to "head"
-	// for an encoder with few or long texts.
+	// Method is "dpt", "per-layer-dpt", "pt", "respt", "svd", "lora", "head" or "ft". "dpt" is the paper's
+	// prompt at the input, and "per-layer-dpt" is short for "dpt" with the PromptLayers "all". It defaults
+	// to "per-layer-dpt"; "dpt", or to "head" for an encoder with few or long texts.
 	Method string
 	// PromptLength is the number of virtual tokens, c in the paper. It defaults to 32; 100.
 	PromptLength int
 	// PromptLayers places a low-rank prompt at the "input", or in the attention sublayers of the
-	// "decoder" or in "all" of them. It defaults to "all"; "input".
+	// "decoder" or in "all" of them. It defaults to those of the method.
 	PromptLayers string
 	// Bottleneck is the inner dimension, b in the paper. For DPT it defaults to half the length, up to
 	// 16 per layer or 8 at the input; 10. It defaults to 400 for "respt", and to full rank for "svd".

@@ -32,7 +32,7 @@ func load(t *testing.T, s job.Settings) *job.Job {
 
 func TestEveryRecipeIsValid(t *testing.T) {
 	for _, recipe := range resolver.Recipes {
-		for _, method := range adapter.MethodNames() {
+		for _, method := range adapter.MethodChoices() {
 			s := resolve(t, resolver.Request{Recipe: recipe, Method: method}, job.EncoderDecoder)
 			assert.NoError(t, s.Validate(), "%s, %s", recipe, method)
 			if method == adapter.MethodFull {
@@ -282,6 +282,45 @@ func TestGenerationRecipe(t *testing.T) {
 		s := resolve(t, c.request, c.family)
 		assert.Equal(t, c.want, resolved{s.PromptLayers, s.Optimizer, s.LR, s.InitFrom}, "%s: %+v", c.family, c.request)
 	}
+}
+
+func TestMethodNameFixesThePromptLayers(t *testing.T) {
+	jobs := map[job.Family][]resolver.Request{
+		job.EncoderDecoder: {{Task: "cb"}, {Task: "pairs"}, {Task: "cb", Head: job.HeadLinear}},
+		job.Encoder:        {{Task: "cb"}},
+		job.Decoder:        {{Task: "pairs"}},
+	}
+	for family, requests := range jobs {
+		for _, request := range requests {
+			for _, recipe := range resolver.Recipes {
+				request.Recipe = recipe
+				with := func(method, layers string) job.Settings {
+					request := request
+					request.Method = method
+					request.PromptLayers = layers
+					return resolve(t, request, family).Settings
+				}
+
+				assert.Equal(t, with("", "input"), with("dpt", ""), "%s: %+v", family, request)
+				assert.Equal(t, with("dpt", "all"), with("per-layer-dpt", ""), "%s: %+v", family, request)
+				assert.Equal(t, with("dpt", "decoder"), with("per-layer-dpt", "decoder"), "%s: %+v", family, request)
+			}
+		}
+	}
+}
+
+func TestPerLayerDPTIsListedUnderItsName(t *testing.T) {
+	s := resolve(t, resolver.Request{Task: "pairs", Recipe: resolver.Standard}, job.EncoderDecoder)
+	assert.Contains(t, s.Origins, resolver.Origin{Name: "method", Value: "per-layer-dpt", Source: resolver.FromDefault})
+}
+
+func TestPerLayerDPTRefusesTheInputLayer(t *testing.T) {
+	request := resolver.Request{Method: "per-layer-dpt", PromptLayers: "input"}
+	_, err := resolver.Resolve(request, resolver.Inputs{Family: job.EncoderDecoder})
+
+	var refusal *job.SettingError
+	require.ErrorAs(t, err, &refusal)
+	assert.Equal(t, "prompt-layers", refusal.Name)
 }
 
 func TestDefaultPromptShape(t *testing.T) {

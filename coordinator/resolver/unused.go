@@ -37,7 +37,8 @@ func (r *Resolved) ineffective() map[string]string {
 	reasons := map[string]string{}
 	if r.OnlyFitsHead() {
 		for _, name := range stepSettings {
-			reasons[name] = "the head is fitted without gradient steps; add --epochs, or choose --method lora or dpt"
+			reasons[name] = "the head is fitted without gradient steps; add --epochs, or choose --method lora or " +
+				adapter.PerLayerDPT
 		}
 	}
 	if r.OnlyFitsHead() && r.EvalEvery > 0 {

@@ -15,6 +15,10 @@ const (
 	MethodHead = "head" // MethodHead trains only a linear head.
 )
 
+// PerLayerDPT is the name that users give to DPT with a prompt in every attention sublayer. It is not
+// one of [Methods]: options and files record it as prompt.DPT with their prompt layers.
+const PerLayerDPT = "per-layer-dpt"
+
 // MethodKey is the entry of an adapter's metadata that names its method.
 const MethodKey = "method"
 
@@ -48,6 +52,21 @@ func MethodNames() []string {
 	}
 	slices.Sort(names)
 	return names
+}
+
+// MethodChoices returns the sorted names from which a user chooses: [MethodNames] and [PerLayerDPT].
+func MethodChoices() []string {
+	names := append(MethodNames(), PerLayerDPT)
+	slices.Sort(names)
+	return names
+}
+
+// MethodOf returns the value of Options.Method for one of [MethodChoices].
+func MethodOf(choice string) string {
+	if choice == PerLayerDPT {
+		return prompt.DPT
+	}
+	return choice
 }
 
 // LookupMethod returns the named method.

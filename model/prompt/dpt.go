@@ -15,7 +15,7 @@ const DPT = "dpt"
 var decomposed = Method{
 	Name:        DPT,
 	Title:       "DPT",
-	Summary:     "P = A·B",
+	Summary:     "the paper's prompt at the input: P = A·B",
 	DefaultInit: InitGaussian,
 	Inits:       allInits,
 	Bottleneck: &Bottleneck{

@@ -87,7 +87,7 @@ func NewAxis(flag string, values []string) (Axis, error) {
 	for _, text := range values {
 		method, value, hasMethod := strings.Cut(text, "=")
 		switch {
-		case hasMethod && slices.Contains(adapter.MethodNames(), method):
+		case hasMethod && slices.Contains(adapter.MethodChoices(), method):
 			lastMethod = method
 			axis.Values = append(axis.Values, Value{Method: method, Text: value})
 		case lastMethod != "":
@@ -119,17 +119,21 @@ func (a Axis) valuesFor(p Point, hasLowRank bool) []string {
 
 // suits reports whether a method has the axis's setting, so that one grid can compare methods with
 // different settings.
-func (a Axis) suits(name, value string, hasLowRank bool) bool {
+func (a Axis) suits(choice, value string, hasLowRank bool) bool {
+	name := adapter.MethodOf(choice)
 	method, err := adapter.LookupMethod(name)
 	if err != nil {
 		return true // The resolver chooses the method, or rejects it.
 	}
 
 	switch a.Flag {
-	case "prompt-length", "init-from", "init-text", "init-std":
+	case "prompt-length", "init-std":
 		return method.Prompt != nil
+	case "init-from", "init-text": // Per-layer prompts have only one initialization.
+		return method.Prompt != nil && choice != adapter.PerLayerDPT
 	case "prompt-layers":
-		return adapter.IsLowRankPrompt(name)
+		contradicts := choice == adapter.PerLayerDPT && value == adapter.LayersInput
+		return adapter.IsLowRankPrompt(name) && !contradicts
 	case "bottleneck":
 		// A rank of 10 must not also shrink the MLP of residual prompt tuning, which is the baseline.
 		if hasLowRank || a.fromPreset {
@@ -176,7 +180,8 @@ func (a Axis) expand(points []Point) (expanded []Point) {
 		}
 	}
 
-	hasLowRank := slices.ContainsFunc(points, func(p Point) bool { return adapter.IsLowRankPrompt(p.method()) })
+	isLowRank := func(p Point) bool { return adapter.IsLowRankPrompt(adapter.MethodOf(p.method())) }
+	hasLowRank := slices.ContainsFunc(points, isLowRank)
 	for _, p := range points {
 		values := a.valuesFor(p, hasLowRank)
 		if values == nil {

@@ -60,11 +60,11 @@ func (f *benchFlags) bind(cmd *cli.Command) {
 	g.Int(&f.MicroBatch, "micro-batch", "set the number of examples per micro-batch; 0 means the whole batch",
 		cli.AtLeast(0))
 	g = cmd.Group("Adapter")
-	frozen := slices.DeleteFunc(adapter.MethodNames(), func(m string) bool { return m == adapter.MethodFull })
+	frozen := slices.DeleteFunc(adapter.MethodChoices(), func(m string) bool { return m == adapter.MethodFull })
 	g.Choice(&f.Adapter.Method, "method", "select the method: "+strings.Join(frozen, ", "), frozen...)
 	g.Int(&f.Adapter.PromptLength, "prompt-length", "set the number of virtual tokens", cli.AtLeast(1))
 	g.Choice(&f.Adapter.PromptLayers, "prompt-layers", "put DPT's prompt at the input, or one at each attention "+
-		"sublayer of the decoder or of all layers", adapter.PromptLayers...).DefaultText(adapter.LayersInput)
+		"sublayer of the decoder or of all layers", adapter.PromptLayers...).DefaultText("those of the method")
 	g.String(&f.Adapter.LoRATargets, "target-modules", "apply LoRA to the comma-separated `MODULES`, or all-linear",
 		cli.NotEmpty).DefaultText("the query and value projections")
 	g.Int(&f.Classes, "classes", "classify with a linear head of `N` classes; 0 uses the model's own output",
@@ -88,9 +88,12 @@ func (f *benchFlags) check(ctx context.Context, cmd *cli.Command, std cli.IO) (e
 		return cmd.Usagef("--method %s trains only a linear head; pass --classes", f.Adapter.Method)
 	}
 
-	if _, err := f.resolveAdapter(adapter.Base{Dim: 1}); err != nil { // Fail before a large model loads.
+	resolved, err := f.resolveAdapter(adapter.Base{Dim: 1}) // Fail before a large model loads.
+	if err != nil {
 		return cmd.Usagef("--%s", err)
 	}
+	f.Adapter.Method = resolved.Method
+	f.Adapter.PromptLayers = resolved.PromptLayers
 
 	f.Options, err = f.device.Options()
 	if err != nil {
@@ -129,7 +132,7 @@ func (f *benchFlags) run(ctx context.Context, b *Runner, what string, pairs []mo
 		return err
 	}
 
-	what += ", method " + f.Adapter.Method
+	what += ", method " + job.MethodLabel(f.Adapter.Method, f.Adapter.PromptLayers)
 	if f.Adapter.PerLayer() {
 		what += fmt.Sprintf(" with %d prompt vectors in %s layers", f.Adapter.PromptLength, f.Adapter.PromptLayers)
 	}

@@ -263,7 +263,7 @@ func (f *exportFlags) resolve(cmd *cli.Command, path string, saved adapter.File)
 	case saved.FineTuned && merges:
 		return fmt.Errorf("%s is already a Transformers model; use that directory", path)
 	case f.format == formatPEFT && !saved.LoadsInPEFT():
-		part, remedy := "T5's per-layer prompts", "with --method lora or --prompt-layers input"
+		part, remedy := "T5's per-layer prompts", "with --method lora or --method dpt"
 		if saved.Head != nil {
 			part, remedy = "a linear head", "a generative model with --method lora --head lm"
 		}

@@ -69,7 +69,7 @@ func TestConversationsTrainAndExport(t *testing.T) {
 	require.NoError(t, err, "--out FILE.gguf did not select the format")
 	assert.True(t, strings.HasPrefix(string(file), "GGUF"), "--out FILE.gguf did not select the format")
 
-	prompt, args := decoderJob(t, "--method", "dpt")
+	prompt, args := decoderJob(t, "--method", "per-layer-dpt")
 	cmdtest.MustRun(t, nil, args...)
 	for want, args := range map[string][]string{
 		"--force":            {"export", run, "--out", gguf},

@@ -36,8 +36,8 @@ func TestInitReadsTheAdaptersSettings(t *testing.T) {
 	}
 
 	for _, flags := range []string{
+		"--method per-layer-dpt --prompt-length 3 --bottleneck 2 --head lm",
 		"--method dpt --prompt-length 3 --bottleneck 2 --head lm",
-		"--prompt-layers input --prompt-length 3 --bottleneck 2 --head lm",
 		"--prompt-layers decoder --prompt-length 3 --head lm",
 		"--method lora --lora-r 2 --lora-alpha 5 --target-modules k,wo --head linear",
 		"--method lora --lora-r 3 --target-modules encoder.block.1.layer.0.SelfAttention.q --head lm",
@@ -62,6 +62,8 @@ func TestInitReadsTheAdaptersSettings(t *testing.T) {
 		if want.PromptLayers != "" {
 			_, _, log = train("--init", run, "--method", "lora")
 			wantAll(t, log, "does not fit method lora; omit the method")
+			_, _, log = train("--init", run, "--method", "dpt")
+			wantAll(t, log, `does not fit the prompt layers "input"; omit the method`)
 			_, _, log = cmdtest.Run(t, nil, "export", run, "--format", "merged")
 			wantAll(t, log, "cannot be merged into the weights; use --format adapter, or train with --method lora")
 		}

@@ -37,13 +37,13 @@ func settingsCases(t *testing.T) (cases []settingsCase) {
 	}
 	tasks := settingsTasks(t)
 
-	for _, method := range append([]string{""}, adapter.MethodNames()...) {
+	for _, method := range append([]string{""}, adapter.MethodChoices()...) {
 		cases = append(cases, settingsCase{"embedded rte " + method, resolver.Request{Task: "rte", Method: method}})
 	}
 
 	for _, model := range models {
 		for _, task := range tasks {
-			for _, method := range append([]string{""}, adapter.MethodNames()...) {
+			for _, method := range append([]string{""}, adapter.MethodChoices()...) {
 				request := task.request
 				request.Model = model.dir
 				request.Method = method

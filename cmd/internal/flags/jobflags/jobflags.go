@@ -66,14 +66,15 @@ func Bind(cmd *cli.Command) *Flags {
 	f.bindColumns()
 
 	g = f.group("Prompt")
-	g.Choice(&s.Method, "method", methodHelp(), adapter.MethodNames()...).
-		DefaultText("dpt, or head for an encoder whose texts are few or long")
+	g.Choice(&s.Method, "method", methodHelp(), adapter.MethodChoices()...).
+		DefaultText("dpt for recipe paper and for a T5 with SuperGLUE or a linear head, head for an encoder whose " +
+			"texts are few or long, and otherwise per-layer-dpt")
 	g.Int(&s.PromptLength, "prompt-length", "train a prompt of `N` vectors (c in the paper); recipe standard has "+
 		"32 vectors, but 20 for a prompt at the input on SuperGLUE and 4 for a classifier; recipe paper has 100",
 		notZero).Alias("num-virtual-tokens").DefaultText(seeDryRun)
 	g.Choice(&s.PromptLayers, "prompt-layers", "prepend DPT's prompt to the source (input), or give each attention "+
 		"sublayer of the decoder, or all of them, its own prompt of extra keys and values", adapter.PromptLayers...).
-		DefaultText("input for recipe paper and for a T5 with SuperGLUE or a linear head, and otherwise all")
+		DefaultText("input for dpt, and all for per-layer-dpt")
 	g.Int(&s.Bottleneck, "bottleneck", bottleneckHelp(), notZero).DefaultText(seeDryRun)
 	g.Choice(&s.InitFrom, "init-from", "initialize from a normal distribution (gaussian), from U(-0.5, 0.5) as in "+
 		"the paper's code (uniform), from embeddings of the 5,000 most frequent tokens (vocabulary), or from label "+

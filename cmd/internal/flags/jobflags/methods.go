@@ -19,9 +19,13 @@ func promptMethods() []*prompt.Method {
 // methodHelp describes --method.
 func methodHelp() string {
 	var parts []string
-	for _, name := range adapter.MethodNames() {
-		m, _ := adapter.LookupMethod(name)
-		parts = append(parts, m.Name+" ("+m.Summary+")")
+	for _, name := range adapter.MethodChoices() {
+		summary := "short for dpt with --prompt-layers all"
+		if name != adapter.PerLayerDPT {
+			m, _ := adapter.LookupMethod(name)
+			summary = m.Summary
+		}
+		parts = append(parts, name+" ("+summary+")")
 	}
 	return "select the method; the choices are " + english.WordSeries(parts, "or")
 }

@@ -69,8 +69,10 @@ func (c *cell) method() string {
 	if m, err := adapter.LookupMethod(title); err == nil {
 		title = m.Title
 	}
-	label := cmp.Or(job.MethodLabel(title, c.spec().PromptLayers), "unknown")
-	return strings.ToUpper(label[:1]) + label[1:]
+	if (adapter.Options{PromptLayers: c.spec().PromptLayers}).PerLayer() {
+		return "Per-layer " + title
+	}
+	return cmp.Or(title, "Unknown")
 }
 
 // row holds one configuration's cell for each column.

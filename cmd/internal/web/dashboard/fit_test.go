@@ -55,5 +55,5 @@ func TestHeadingNamesPerLayerPrompts(t *testing.T) {
 	spec := []byte(`{"task":"rte","method":"dpt","prompt_layers":"all","model":"/models/t5-base"}`)
 	page := pageOf(t, &coordpb.JobUpdate{Job: &coordpb.Job{Id: "1", Name: "a", Status: "running", Spec: spec}})
 
-	assert.Contains(t, page, "per-layer dpt · t5-base")
+	assert.Contains(t, page, "per-layer-dpt · t5-base")
 }
