@@ -20,7 +20,7 @@ func newTrainCommand(cfg *coordinator.Config, o *options, log *cli.Log) (*cli.Co
 	cmd.Short = "Train an adapter locally"
 	cmd.Common = []string{
 		"data", "text-column", "label-column", "target-column", "task", "model", "method", "head", "recipe",
-		"prompt-length", "bottleneck", "seed", "steps", "lr", "eval-every", "gpus", "out", "dry-run",
+		"prompt-length", "bottleneck", "seed", "steps", "lr", "nodes", "gpus", "out", "dry-run",
 	}
 	cmd.Hint("", "pass the training file with --data")
 	cmd.Hint("gpu", "pass the number of GPUs with --gpus")

@@ -69,9 +69,7 @@ func openTerminal(t *testing.T, dir string, env []string) io.Writer {
 // the local data replaces the download, DPT_TEST_PYTHON replaces the installation with pip, and the
 // job has fewer steps, a free port and output in JSON.
 func TestTutorial(t *testing.T) {
-	if os.Getenv("DPT_TEST_PYTHON") == "" {
-		t.Skip("requires an interpreter with Transformers in DPT_TEST_PYTHON; run make python-test")
-	}
+	requirePython(t)
 
 	blocks := tutorialBlocks(t, "sh")
 	require.Len(t, blocks, 7)
@@ -142,7 +140,38 @@ func TestTutorial(t *testing.T) {
 	prediction.mustEnd(0)
 	assert.Contains(t, prediction.stdout.String(), `"label":"person"`)
 
-	scripts := tutorialBlocks(t, "python")
+	assert.Equal(t, "person\n", runPythonOf(t, "docs/tutorial.md", dir))
+}
+
+// TestReadmeExample runs the README's job and its Python program on the published checkpoint. The local
+// data replaces the download, and the job is shortened.
+func TestReadmeExample(t *testing.T) {
+	requirePython(t)
+	commands := commandsIn(sectionOf(t, "README.md", "Try it"))
+	require.Len(t, commands, 1)
+	require.Contains(t, commands[0], "--data superglue")
+	train := strings.Replace(commands[0], "--data superglue", `--data "$1"`, 1)
+	const shorten = " --steps 2 --batch-size 2 --max-eval-samples 4"
+
+	dir := t.TempDir()
+	require.NoError(t, os.Symlink(programs, filepath.Join(dir, "bin")))
+	data := testutil.DataPath(t, "superglue")
+	startIn(t, realHub, "/bin/sh", "-c", `cd "$0" && exec `+train+shorten, dir, data).mustEnd(0)
+
+	assert.Equal(t, "contradiction\n", runPythonOf(t, "README.md", dir))
+}
+
+func requirePython(t *testing.T) {
+	t.Helper()
+	if os.Getenv("DPT_TEST_PYTHON") == "" {
+		t.Skip("requires an interpreter with Transformers and PEFT in DPT_TEST_PYTHON; run make python-test")
+	}
+}
+
+// runPythonOf runs the only Python program of a page in dir, and returns its output.
+func runPythonOf(t *testing.T, page, dir string) string {
+	t.Helper()
+	scripts := blocksOf(t, page, "python")
 	require.Len(t, scripts, 1)
 	testutil.WriteFile(t, filepath.Join(dir, "load.py"), []byte(scripts[0]))
 	cmd := exec.Command(os.Getenv("DPT_TEST_PYTHON"), "load.py")
@@ -150,5 +179,5 @@ func TestTutorial(t *testing.T) {
 	cmd.Env = originalEnv
 	loader := startWith(t, cmd, (*exec.Cmd).Start)
 	loader.mustEnd(0)
-	assert.Equal(t, "person\n", loader.stdout.String())
+	return loader.stdout.String()
 }
