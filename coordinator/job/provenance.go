@@ -22,6 +22,7 @@ const (
 	optimizerKey = "optimizer"
 	rateKey      = "learning_rate"
 	headRateKey  = "head_learning_rate"
+	clipKey      = "max_grad_norm"
 	seedKey      = "seed"
 	// holdoutKey is the dataset.Training.HoldoutRule that the adapter and all of its ancestors have
 	// obeyed. An adapter with neither a holdout nor an ancestor omits it.
@@ -90,12 +91,25 @@ type SavedOptimizer struct {
 	Name   string
 	LR     float64
 	HeadLR float64 `json:",omitempty"` // HeadLR is zero without a linear head.
+	// MaxGradNorm is nil for the paper's clipping norm, and for adapters from before version 0.11.
+	MaxGradNorm *float64 `json:",omitempty"`
+}
+
+// ClippingNorm returns the norm at which the adapter's gradients were clipped.
+func (o *SavedOptimizer) ClippingNorm() float64 {
+	if o.MaxGradNorm == nil {
+		return PaperSettings().MaxGradNorm
+	}
+	return *o.MaxGradNorm
 }
 
 func optimizerOf(spec Spec) *SavedOptimizer {
 	saved := &SavedOptimizer{Name: cmp.Or(spec.Optimizer, optim.AdamW), LR: spec.LR}
 	if spec.Head != nil {
 		saved.HeadLR = spec.Head.LR
+	}
+	if spec.MaxGradNorm != PaperSettings().MaxGradNorm {
+		saved.MaxGradNorm = new(spec.MaxGradNorm)
 	}
 	return saved
 }
@@ -117,6 +131,9 @@ func (j *Job) recordTraining(metadata map[string]string, step ids.Step) {
 		if saved.HeadLR > 0 {
 			metadata[headRateKey] = fmt.Sprint(saved.HeadLR)
 		}
+		if saved.MaxGradNorm != nil {
+			metadata[clipKey] = fmt.Sprint(*saved.MaxGradNorm)
+		}
 	}
 	if training.Seed != "" {
 		metadata[seedKey] = training.Seed
@@ -130,7 +147,11 @@ func (j *Job) recordTraining(metadata map[string]string, step ids.Step) {
 func savedOptimizer(path string, metadata map[string]string) *SavedOptimizer {
 	if rate, err := strconv.ParseFloat(metadata[rateKey], 64); err == nil {
 		headRate, _ := strconv.ParseFloat(metadata[headRateKey], 64) // It is zero if the entry is absent.
-		return &SavedOptimizer{Name: cmp.Or(metadata[optimizerKey], optim.AdamW), LR: rate, HeadLR: headRate}
+		saved := &SavedOptimizer{Name: cmp.Or(metadata[optimizerKey], optim.AdamW), LR: rate, HeadLR: headRate}
+		if norm, err := strconv.ParseFloat(metadata[clipKey], 64); err == nil {
+			saved.MaxGradNorm = &norm
+		}
+		return saved
 	}
 
 	// Before version 0.8, only the adapter's run recorded it. A run with an Ancestor is more recent, and

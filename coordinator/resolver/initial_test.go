@@ -38,6 +38,27 @@ func TestOptimizerComesFromTheInitialAdapter(t *testing.T) {
 	}
 }
 
+func TestClippingNormComesFromTheInitialAdapter(t *testing.T) {
+	for name, c := range map[string]struct {
+		saved job.SavedOptimizer
+		want  float64
+	}{
+		"a recorded norm":   {job.SavedOptimizer{Name: "adamw", LR: 1, MaxGradNorm: new(0.5)}, 0.5},
+		"no clipping":       {job.SavedOptimizer{Name: "adamw", LR: 1, MaxGradNorm: new(0.0)}, 0},
+		"no recorded norm":  {job.SavedOptimizer{Name: "adamw", LR: 1}, 1},
+		"another optimizer": {job.SavedOptimizer{Name: "muon", LR: 1, MaxGradNorm: new(0.5)}, 0.01},
+	} {
+		initial := &job.SavedAdapter{Path: "run", Optimizer: &c.saved}
+		initial.Method = "dpt"
+		initial.Bottleneck = 2
+		request := resolver.Request{Init: initial.Path, Optimizer: "adamw", Task: "pairs", Recipe: resolver.Standard}
+
+		s, err := resolver.Resolve(request, resolver.Inputs{Family: job.EncoderDecoder, Dim: 64, Initial: initial})
+		require.NoError(t, err, name)
+		assert.Equal(t, c.want, s.MaxGradNorm, name)
+	}
+}
+
 func TestInitialAdapterDoesNotChangeANamedMethod(t *testing.T) {
 	for _, c := range []struct{ method, savedLayers, want string }{
 		{"", "decoder", "decoder"},

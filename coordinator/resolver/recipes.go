@@ -89,6 +89,18 @@ func (r *resolver) isShortDPT() bool {
 	return newDPT && r.methodForEncoder().value == prompt.DPT
 }
 
+// isInputDPTOnOwnData reports whether the standard recipe trains the paper's method on a T5 that
+// answers a task outside SuperGLUE in text.
+func (r *resolver) isInputDPTOnOwnData() bool {
+	layers := r.requestedPromptLayers()
+	inputDPT := r.isLowRankPrompt() && layers.applies() && !isPerLayer(layers.value)
+	generatingT5 := r.Family == job.EncoderDecoder && r.Head == job.HeadLM
+	return r.Recipe == Standard && inputDPT && generatingT5 && !r.isSuperGLUE()
+}
+
+// fromInputDPTOnOwnData is the source of the values that only such a job has.
+const fromInputDPTOnOwnData = "recipe standard for DPT on a T5 outside SuperGLUE"
+
 // defaultLoRARank is also PEFT's default.
 const defaultLoRARank = 8
 
@@ -163,9 +175,21 @@ func (r *resolver) defaultLearningRate() candidate[float64] {
 		return because(0.01, "DPT at the input with AdamW on a decoder-only model")
 	case muon:
 		return because(10.0, "DPT at the input with Muon")
+	case r.isInputDPTOnOwnData():
+		return because(3.0, fromInputDPTOnOwnData)
 	}
 
 	return because(0.3, "the paper's rate for prompts")
+}
+
+// defaultMaxGradNorm returns the clipping norm of a job for which the user chose none.
+func (r *resolver) defaultMaxGradNorm() candidate[float64] {
+	// On a new task, the first gradients are far larger than the later ones. Unless they are clipped,
+	// they dominate AdamW's second moment, and the later updates become too small.
+	if r.isInputDPTOnOwnData() && r.Optimizer == optim.AdamW {
+		return because(0.01, fromInputDPTOnOwnData)
+	}
+	return because(job.PaperSettings().MaxGradNorm, FromDefault)
 }
 
 // defaultHeadLearningRate returns the peak learning rate of a linear head beside another adapter.
@@ -264,6 +288,8 @@ func (r *resolver) recipeDefaults() defaults {
 		}
 	case r.Family == job.EncoderDecoder && r.Method == adapter.MethodLoRA:
 		d = d.forGeneratingLoRA()
+	case r.isInputDPTOnOwnData():
+		d = d.forInputPrompt()
 	}
 
 	if r.hasConversations() {

@@ -54,14 +54,15 @@ type Request struct {
 	SourcePrefix *string
 
 	// Init is a run directory or an adapter, local or on the hub, to start from. Its method, sizes,
-	// optimizer and learning rate become the defaults, and it is the result unless training improves on
-	// it. Without it, the adapter is new.
+	// optimizer, learning rate and clipping norm become the defaults, and it is the result unless training
+	// improves on it. Without it, the adapter is new.
 	Init string
 	// Method is "dpt", "per-layer-dpt", "pt", "respt", "svd", "lora", "head" or "ft". "dpt" is the paper's
 	// prompt at the input, and "per-layer-dpt" is short for "dpt" with the PromptLayers "all". It defaults
 	// to "per-layer-dpt"; "dpt", or to "head" for an encoder with few or long texts.
 	Method string
-	// PromptLength is the number of virtual tokens, c in the paper. It defaults to 32; 100.
+	// PromptLength is the number of virtual tokens, c in the paper. It defaults to 32, or to 20 for DPT
+	// on a T5; 100.
 	PromptLength int
 	// PromptLayers places a low-rank prompt at the "input", or in the attention sublayers of the
 	// "decoder" or in "all" of them. It defaults to those of the method.
@@ -94,16 +95,18 @@ type Request struct {
 	// inverse frequency of each class.
 	ClassWeights string
 
-	// Optimizer is "adamw" or "muon". For DPT it defaults to "muon"; "adamw". Other methods use AdamW.
+	// Optimizer is "adamw" or "muon". For per-layer DPT, and for DPT on a decoder-only model, it defaults
+	// to "muon"; "adamw". Other jobs use AdamW.
 	Optimizer string
 	// LR is the peak learning rate. Its default depends on the method and the model: for example, 0.3
-	// for the default DPT, 0.003 for LoRA and 0.0001 for full fine-tuning.
+	// for per-layer DPT, 0.003 for LoRA and 0.0001 for full fine-tuning.
 	LR *float64
 	// Warmup is a fraction of all steps, or a number of steps if it exceeds 1. It defaults to 0.1.
 	Warmup *float64
 	// WeightDecay is the decoupled weight decay per unit of learning rate. It defaults to 0.00001.
 	WeightDecay *float64
-	// MaxGradNorm clips the L2 norm of the whole gradient, unless it is 0. It defaults to 1.
+	// MaxGradNorm clips the L2 norm of the whole gradient, unless it is 0. It defaults to 1, or in
+	// [Standard] to 0.01 for DPT with AdamW on a T5 outside SuperGLUE.
 	MaxGradNorm *float64
 	// ExactGradients sums the gradients of per-layer prompts and LoRA without rounding them, which
 	// sends up to ten times as much. It defaults to false; true.

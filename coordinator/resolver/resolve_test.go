@@ -263,8 +263,9 @@ func TestGenerationRecipe(t *testing.T) {
 	}{
 		{t5, resolver.Request{}, resolved{"all", "muon", 0.3, ""}},
 		{t5, resolver.Request{Optimizer: "adamw"}, resolved{"all", "adamw", 0.3, ""}},
-		{t5, resolver.Request{PromptLayers: "input"}, resolved{"input", "muon", 10, "vocabulary"}},
-		{t5, resolver.Request{InitText: "text"}, resolved{"input", "muon", 10, ""}},
+		{t5, resolver.Request{Method: "dpt"}, resolved{"input", "adamw", 3, "vocabulary"}},
+		{t5, resolver.Request{Method: "dpt", Optimizer: "muon"}, resolved{"input", "muon", 10, "vocabulary"}},
+		{t5, resolver.Request{InitText: "text"}, resolved{"input", "adamw", 3, ""}},
 		{t5, resolver.Request{Method: "pt"}, resolved{"", "adamw", 30, "vocabulary"}},
 		{t5, resolver.Request{Method: "respt"}, resolved{"", "adamw", 1, "vocabulary"}},
 		{t5, resolver.Request{Task: "cb"}, resolved{"input", "adamw", 0.3, "vocabulary"}},
@@ -281,6 +282,29 @@ func TestGenerationRecipe(t *testing.T) {
 		}
 		s := resolve(t, c.request, c.family)
 		assert.Equal(t, c.want, resolved{s.PromptLayers, s.Optimizer, s.LR, s.InitFrom}, "%s: %+v", c.family, c.request)
+	}
+}
+
+func TestOnlyInputDPTOnANewTaskClipsTightly(t *testing.T) {
+	type request = resolver.Request
+	const t5 = job.EncoderDecoder
+
+	for name, c := range map[string]struct {
+		family  job.Family
+		request request
+		want    float64
+	}{
+		"own data":           {t5, request{Task: "pairs", Method: "dpt"}, 0.01},
+		"Muon":               {t5, request{Task: "pairs", Method: "dpt", Optimizer: "muon"}, 1},
+		"per-layer DPT":      {t5, request{Task: "pairs", Optimizer: "adamw"}, 1},
+		"prompt tuning":      {t5, request{Task: "pairs", Method: "pt"}, 1},
+		"SuperGLUE":          {t5, request{Task: "cb", Method: "dpt"}, 1},
+		"the paper's recipe": {t5, request{Task: "pairs", Method: "dpt", Recipe: resolver.Paper}, 1},
+		"decoder-only":       {job.Decoder, request{Task: "pairs", Method: "dpt", Optimizer: "adamw"}, 1},
+	} {
+		c.request.Model = "model"
+		c.request.Data = "data"
+		assert.Equal(t, c.want, resolve(t, c.request, c.family).MaxGradNorm, name)
 	}
 }
 
@@ -333,7 +357,7 @@ func TestDefaultPromptShape(t *testing.T) {
 		"decoder-only":    {resolver.Request{Task: "pairs"}, job.Decoder, 32, 16},
 		"a short prompt":  {resolver.Request{Task: "pairs", PromptLength: 10}, job.EncoderDecoder, 10, 5},
 		"a long prompt":   {resolver.Request{Task: "pairs", PromptLength: 100}, job.EncoderDecoder, 100, 16},
-		"an input prompt": {resolver.Request{Task: "pairs", PromptLayers: "input"}, job.EncoderDecoder, 32, 8},
+		"an input prompt": {resolver.Request{Task: "pairs", PromptLayers: "input"}, job.EncoderDecoder, 20, 8},
 		"SuperGLUE":       {resolver.Request{Task: "cb"}, job.EncoderDecoder, 20, 8},
 		"an encoder":      {resolver.Request{Task: "cb", Method: "dpt"}, job.Encoder, 4, 2},
 	} {

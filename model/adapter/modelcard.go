@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/model/prompt"
 )
 
 // adapterCard is the file name of the model card.
@@ -75,7 +76,11 @@ func card(file File, model Base, baseModel string, hasModule bool, about []Fact)
 
 	b.WriteString("| | |\n|---|---|\n")
 	for _, f := range metadataFacts {
-		if v := file.Metadata[f.Name]; v != "" {
+		v := file.Metadata[f.Name]
+		if f.Name == MethodKey && v == prompt.DPT && file.Prefix != nil {
+			v = PerLayerDPT
+		}
+		if v != "" {
 			about = append(about, Fact{f.Value, v})
 		}
 	}

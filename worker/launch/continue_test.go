@@ -128,13 +128,15 @@ func TestAdapterRecordsItsOptimizer(t *testing.T) {
 	data := labeledFile(t, 4, []string{"dog", "red"}, "a", "b")
 	first, _ := classify(t, resolver.Request{
 		Data: data, Head: job.HeadLinear, Optimizer: "muon", LR: new(0.07), HeadLR: 0.02, Steps: 2,
+		MaxGradNorm: new(0.5),
 	})
+	want := &job.SavedOptimizer{Name: "muon", LR: 0.07, HeadLR: 0.02, MaxGradNorm: new(0.5)}
 
 	// The directory for Python has no job.json beside it.
 	for _, path := range []string{first.Out, filepath.Join(first.Out, adapter.PEFTDirName)} {
 		found, err := job.InspectAdapter(path)
 		require.NoError(t, err)
-		assert.Equal(t, &job.SavedOptimizer{Name: "muon", LR: 0.07, HeadLR: 0.02}, found.Optimizer, path)
+		assert.Equal(t, want, found.Optimizer, path)
 	}
 }
 

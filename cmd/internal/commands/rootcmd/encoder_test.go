@@ -40,6 +40,7 @@ func trainEncoder(t *testing.T, kind string, flags ...string) (run string) {
 // The head of this model is narrower than its prompt, because it follows a dense layer.
 func TestEncoderWithPromptPredictsAndExports(t *testing.T) {
 	run := trainEncoder(t, "bert", "--method", "per-layer-dpt")
+	assert.Contains(t, string(testutil.ReadFile(t, run, "adapter", "README.md")), "| method | per-layer-dpt |")
 	for _, path := range []string{run, filepath.Join(run, "adapter")} {
 		_, out, errs := cmdtest.RunExact(t, strings.NewReader(`{"a": "o", "b": "ok"}`), "predict", path)
 		assert.Containsf(t, out, `"yes":`, "%s: got %s", path, out+errs)

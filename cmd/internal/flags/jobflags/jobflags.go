@@ -67,14 +67,13 @@ func Bind(cmd *cli.Command) *Flags {
 
 	g = f.group("Prompt")
 	g.Choice(&s.Method, "method", methodHelp(), adapter.MethodChoices()...).
-		DefaultText("dpt for recipe paper and for a T5 with SuperGLUE or a linear head, head for an encoder whose " +
-			"texts are few or long, and otherwise per-layer-dpt")
+		DefaultText("dpt for a T5 on SuperGLUE, or else usually per-layer-dpt; see --dry-run")
 	g.Int(&s.PromptLength, "prompt-length", "train a prompt of `N` vectors (c in the paper); recipe standard has "+
-		"32 vectors, but 20 for a prompt at the input on SuperGLUE and 4 for a classifier; recipe paper has 100",
-		notZero).Alias("num-virtual-tokens").DefaultText(seeDryRun)
+		"32 vectors, but 20 for dpt on a T5 and for any input prompt on SuperGLUE, and 4 for a classifier; "+
+		"recipe paper has 100", notZero).Alias("num-virtual-tokens").DefaultText(seeDryRun)
 	g.Choice(&s.PromptLayers, "prompt-layers", "prepend DPT's prompt to the source (input), or give each attention "+
 		"sublayer of the decoder, or all of them, its own prompt of extra keys and values", adapter.PromptLayers...).
-		DefaultText("input for dpt, and all for per-layer-dpt")
+		DefaultText("input for dpt, or all for per-layer-dpt")
 	g.Int(&s.Bottleneck, "bottleneck", bottleneckHelp(), notZero).DefaultText(seeDryRun)
 	g.Choice(&s.InitFrom, "init-from", "initialize from a normal distribution (gaussian), from U(-0.5, 0.5) as in "+
 		"the paper's code (uniform), from embeddings of the 5,000 most frequent tokens (vocabulary), or from label "+
@@ -180,7 +179,8 @@ func (f *Flags) bindTraining() {
 		DefaultText("true for recipe paper")
 	g.Choice(&s.Optimizer, "optimizer", "update with AdamW (adamw), or orthogonalize the momentum of the low-rank "+
 		"factors of DPT and LoRA (muon)", optim.Optimizers...).
-		DefaultText("muon where DPT is per-layer by default, or else adamw")
+		DefaultText("muon for per-layer-dpt and for dpt on a decoder-only model, but adamw for other jobs, " +
+			"for a T5 with a linear head and for recipe paper")
 	g.Float(optional(f, "lr", &s.LR, 0), "lr", "set the peak learning rate").
 		Alias("learning-rate").
 		DefaultText(seeDryRun)
@@ -189,7 +189,8 @@ func (f *Flags) bindTraining() {
 	g.Float(optional(f, "weight-decay", &s.WeightDecay, defaults.WeightDecay), "weight-decay",
 		"set the decoupled weight decay")
 	g.Float(optional(f, "max-grad-norm", &s.MaxGradNorm, defaults.MaxGradNorm), "max-grad-norm",
-		"clip the global gradient norm; 0 disables clipping")
+		"clip the global gradient norm; 0 disables clipping").
+		DefaultText("1, or 0.01 for dpt with AdamW on a T5 outside SuperGLUE")
 	g.Int(&s.MaxSourceLength, "max-source-length", "truncate sources to `N` tokens; </s> counts, but not the prompt; "+
 		"an encoder reads a source beyond its own maximum length in windows",
 		notZero).

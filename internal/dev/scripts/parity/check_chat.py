@@ -25,6 +25,7 @@ from check_replies import free_address, post, serving
 
 DPT, LLAMA_SERVER, DATA = sys.argv[1:4]
 SYSTEM = dict(role="system", content="Rewrite each question without the speaker's corrections.")
+METHODS = "lora", "per-layer-dpt"
 TRAIN, HELD_OUT, NEW_TOKENS = 24, 6, 16
 
 
@@ -68,7 +69,7 @@ def check_serving(runs, requests, tokenizer):
     command = [DPT, "serve", "--adapter-dir", runs, "--listen", address, "--threads", "1", "--timeout", "10m"]
     with serving(address, "v1/models", command):
         chat = openai.OpenAI(base_url=f"http://{address}/v1", api_key="unused").chat.completions
-        cases = [dict(model=name, messages=m, max_tokens=NEW_TOKENS) for name in ("lora", "dpt") for m in requests]
+        cases = [dict(model=name, messages=m, max_tokens=NEW_TOKENS) for name in METHODS for m in requests]
         alone = [chat.create(**case) for case in cases]
         assert [r.usage.prompt_tokens for r in alone] == [len(encode(tokenizer, c["messages"])) for c in cases]
         with concurrent.futures.ThreadPoolExecutor(len(cases)) as pool:
@@ -97,7 +98,7 @@ def check(model, work):
     flags = ["--model", model, "--task", work / "task.toml"]
     tokenizer = transformers.AutoTokenizer.from_pretrained(model)
     check_tokens(tokenizer, train, flags)
-    for method in "lora", "dpt":
+    for method in METHODS:
         dpt("train", *flags, "--out", work / "runs" / method,
             *f"--method {method} --steps 4 --batch-size 2 --lr 0.003 --threads 1 --quiet".split())
     tokenizer = transformers.AutoTokenizer.from_pretrained(work / "runs/lora/adapter")

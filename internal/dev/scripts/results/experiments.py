@@ -224,7 +224,8 @@ def shape(length, rank):
 
 
 def input_dpt(length, rank, optimizer="adamw"):
-    return f"--prompt-layers input {shape(length, rank)} --init-from vocabulary --optimizer {optimizer}"
+    return (f"--prompt-layers input {shape(length, rank)} --init-from vocabulary --max-grad-norm 1 "
+            f"--optimizer {optimizer}")
 
 
 def per_layer_dpt(length, rank):
@@ -314,8 +315,10 @@ def baselines(run):
 
 
 def traffic(run):
+    by_method = {name: flags for name, (flags, _, _) in METHODS.items()}
+    by_method["DPT"] += f" --lr {PAPER_RATE}"
     return {name: run("trec", f"--model google-t5/t5-small {COLUMNS} --eval-every -1 {flags}", only_traffic=True)
-            for name, (flags, _, _) in METHODS.items()}
+            for name, flags in by_method.items()}
 
 
 TREC_FLAGS = short_flags("google-t5/t5-small", "trec", 200)
