@@ -24,6 +24,7 @@ from results import experiments
 from sections import ROOT
 
 SCRIPTS = Path("internal/dev/scripts")
+PREEMPTION_RUNS = Path("docs/results/cluster/preemption.jsonl")
 DATA = Path(os.environ.get("DPT_TEST_DATA", ROOT / "bin/test-data")).resolve()
 DPT = ROOT / "bin/dpt"
 LLAMA_SERVER = ROOT / "bin/peers/llama.cpp/bin/llama-server"
@@ -85,6 +86,8 @@ def tables():
         script("results/classification.py", DPT, DATA, "work")
         script("results/cluster.py")
         script("results/experiments_report.py")
+        if PREEMPTION_RUNS.exists():
+            script("results/preemption.py")
         script("results/rte.py")
         script("results/superglue.py")
 
@@ -162,13 +165,19 @@ def peer():
 
 
 def cluster():
-    """Runs the benchmarks of scaling, whole jobs and preemption with short delays. It needs root."""
+    """Runs the benchmarks of scaling and of whole jobs with short delays. It needs root."""
     costs = {"pass_ms": 10, "token_ms": 0.01, "load_s": 0}
     write_lines("out/calibration.jsonl", (json.dumps({"method": method, **costs}) for method in ("dpt", "evaluation")))
     flags = [f"--superglue={DATA}/superglue", "--out=out"]
     script("bench/cluster.py", *flags, "scaling", "dpt:lan:2:auto,ddp")
     script("bench/cluster.py", *flags, "job", "cb:2")
-    script("bench/cluster.py", *flags, "--minutes=1", "preemption", "dpt,torchrun-fork:1")
+
+
+def preemption():
+    """Kills a worker of each system in a short job. It needs root."""
+    PREEMPTION_RUNS.unlink(missing_ok=True)  # The benchmark would skip the recorded runs.
+    script("bench/preemption/run.py", "dpt,torchft,torchrun:kill", "--runs=1", "--steps=12", f"--model={T5}")
+    script("results/preemption.py")
 
 
 def endurance():
@@ -207,7 +216,7 @@ def superglue():
 
 RUNS = {function.__name__: function for function in (
     install, tables, real, layers, export, prefixes, templates, tokenizers, summarization, chat, replies, peer,
-    cluster, endurance, classification, runners, superglue)}
+    cluster, preemption, endurance, classification, runners, superglue)}
 
 
 def copy_checkout():

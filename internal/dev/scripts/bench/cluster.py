@@ -13,7 +13,6 @@ import functools
 import hashlib
 import itertools
 import json
-import os
 import pathlib
 import re
 import signal
@@ -426,67 +425,6 @@ def measure_cpu(args, method):
                 "step_ms": round(1000 * cpu_seconds(pids) / workers / steps, 1)}
 
 
-def write_placeholder(directory):
-    """Writes a data set and a placeholder checkpoint that has T5-Large's hidden size."""
-    import transformers
-
-    config = transformers.T5Config(vocab_size=384, d_model=1024, d_kv=16, d_ff=16, num_layers=1, num_heads=1,
-                                   decoder_start_token_id=0)
-    transformers.set_seed(1)
-    transformers.T5ForConditionalGeneration(config).save_pretrained(directory / "model")
-    (directory / "model/tokenizer_config.json").write_text('{"tokenizer_class": "ByT5Tokenizer"}')
-    (directory / "CB").mkdir()
-    rows = ({"idx": i, "premise": f"{i:04} " * 40, "hypothesis": "h", "label": "neutral"} for i in range(256))
-    (directory / "CB/train.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
-
-
-def measure_preemption(args, system, kills):
-    """Trains with four workers and 1 s steps, and kills one worker per minute from second 30."""
-    warmup = 4
-    steps = warmup + 60 * args.minutes
-    killed = []
-    inputs = BIN / "cluster-benchmark"
-
-    with Cluster([Link()] * (REPLICAS + 4)) as cluster:
-        def start_worker(rank):
-            return cluster.start_worker(rank, inputs / "model", micro_batch_ms=500)
-
-        if system == "dpt":
-            if not inputs.exists():
-                write_placeholder(inputs)
-            cluster.start_replicas([
-                "--nodes=4", f"--model={inputs}/model", f"--data={inputs}", "--task=cb", "--recipe=paper",
-                "--eval-every=-1", f"--steps={steps}", "--micro-batch=2"])
-            workers = [start_worker(rank) for rank in range(4)]
-        else:
-            (cluster.dir / "out0").mkdir()
-            import_ddp()
-            from torch.distributed import run
-
-            fork = ["--start-method=fork", "--run-path"] if system == "torchrun-fork" else []
-            cluster.fork(REPLICAS, run.main, [
-                "--standalone", "--local-addr=127.0.0.1", "--nproc-per-node=4", "--max-restarts=100", *fork,
-                str(ROOT / "internal/dev/scripts/bench/ddp.py"), str(cluster.dir / "out0"), str(steps), "1",
-                "--checkpoint"])
-
-        for records in cluster.follow(steps):
-            if len(records) < warmup or len(killed) == int(kills):
-                continue
-            elapsed = time.monotonic() - records[warmup - 1]["time"]
-            if elapsed < 30 + 60 * len(killed):
-                continue
-            killed.append(round(elapsed, 2))
-            rank = 1 + len(killed) % 3
-            if system == "dpt":
-                workers[rank].kill()
-                workers[rank] = start_worker(rank)
-            else:
-                os.kill(int((cluster.dir / f"out0/pid{rank}").read_text()), signal.SIGKILL)
-
-    return {"system": system, "kills": killed, "digest": records[-1]["state_digest"][:16],
-            "times": [round(r["time"] - records[warmup - 1]["time"], 2) for r in records[warmup:]]}
-
-
 # Each benchmark has a function and the format of its cells.
 BENCHMARKS = {
     "calibration": (calibrate, "dpt|lora|evaluation"),
@@ -498,7 +436,6 @@ BENCHMARKS = {
     "scaling": (measure_scaling, f"headline, or dpt|per-layer|slow-link|lora:{'|'.join(NETWORKS)}:WORKERS:"
                                  f"auto|ring|direct|ddp|ddp-fp16|ddp-powersgd[:{'|'.join(EXTRA_WORKERS)}]"),
     "real": (measure_real, "dpt|per-layer|lora:WORKERS"),
-    "preemption": (measure_preemption, "dpt|torchrun|torchrun-fork:KILLS"),
 }
 
 
@@ -508,7 +445,6 @@ def main():
     parser.add_argument("benchmark", choices=BENCHMARKS)
     parser.add_argument("cells", nargs="+", help=f"measure {formats}; each field may be a comma-separated list")
     parser.add_argument("--superglue", default="superglue", help="read SuperGLUE from this directory")
-    parser.add_argument("--minutes", type=int, default=3, help="set the length of a preemption run")
     parser.add_argument("--log", action="store_true", help="print the log of each run of scaling, job or start")
     parser.add_argument("--out", type=pathlib.Path, default=RESULTS, help="append the results in this directory")
     args = parser.parse_args()

@@ -1,14 +1,7 @@
-"""Trains an adapter with PyTorch DDP over Gloo, with a delay in place of T5.
-
-As a program, it trains T5-Large's decomposed prompt with the same delay in every step.
-Usage: ddp.py DIR STEPS SECONDS [--checkpoint], with the environment that torchrun sets.
-"""
+"""Trains an adapter with PyTorch DDP over Gloo, with a delay in place of T5. cluster.py runs it."""
 
 import hashlib
 import json
-import os
-import pathlib
-import sys
 import time
 
 import torch
@@ -47,18 +40,16 @@ class LoRA(torch.nn.Module):
         return self.factors.view(-1)
 
 
-def train(out, delays, make_adapter=Prompt, hook="", checkpoint=False):
+def train(out, delays, make_adapter, hook):
     """Runs one rank, whose passes take the given seconds in each step.
 
-    hook is empty, "fp16" or "powersgd". Rank 0 logs each step to out/metrics.jsonl and may save a checkpoint.
+    hook is empty, "fp16" or "powersgd". Rank 0 logs each step to out/metrics.jsonl.
     """
     torch.set_num_threads(1)
     torch.manual_seed(1)
-    # Isolate each attempt from the peer addresses that earlier ones left in torchrun's store.
-    store, rank, size = next(dist.rendezvous("env://"))
-    store = dist.PrefixStore(os.environ.get("TORCHELASTIC_RESTART_COUNT", "0"), store)
-    dist.init_process_group("gloo", store=store, rank=rank, world_size=size)
-    (out / f"pid{rank}").write_text(str(os.getpid()))
+    dist.init_process_group("gloo")
+    rank = dist.get_rank()
+    size = dist.get_world_size()
     # An explicit size gives one bucket. That is slower than the default, with which PowerSGD deadlocks on Gloo.
     model = torch.nn.parallel.DistributedDataParallel(make_adapter(), bucket_cap_mb=25 if hook == "powersgd" else None)
     if hook == "fp16":
@@ -67,13 +58,8 @@ def train(out, delays, make_adapter=Prompt, hook="", checkpoint=False):
         state = PowerSGDState(None, matrix_approximation_rank=1, start_powerSGD_iter=2, min_compression_rate=1)
         model.register_comm_hook(state, powerSGD_hook)
     optimizer = torch.optim.AdamW(model.parameters(), lr=0.3, fused=True)
-    done, saved = 0, out / "checkpoint.pt"
-    if saved.exists():
-        done, weights, moments = torch.load(saved)
-        model.load_state_dict(weights)
-        optimizer.load_state_dict(moments)
     previous = time.monotonic()
-    for step in range(done + 1, len(delays) + 1):
+    for step in range(1, len(delays) + 1):
         prompt = model()
         deadline = time.monotonic() + delays[step - 1]
         gradient = prompt.detach() - (31 * step + rank) % 256 / 256
@@ -84,9 +70,6 @@ def train(out, delays, make_adapter=Prompt, hook="", checkpoint=False):
         optimizer.zero_grad()
         if rank > 0:
             continue
-        if checkpoint:
-            torch.save((step, model.state_dict(), optimizer.state_dict()), out / "checkpoint.tmp")
-            os.replace(out / "checkpoint.tmp", saved)
         now = time.monotonic()
         digest = hashlib.sha256(b"".join(p.detach().numpy().tobytes() for p in model.parameters())).hexdigest()
         with open(out / "metrics.jsonl", "a") as f:
@@ -94,7 +77,3 @@ def train(out, delays, make_adapter=Prompt, hook="", checkpoint=False):
                   file=f)
         previous = now
     dist.destroy_process_group()
-
-
-if __name__ == "__main__":
-    train(pathlib.Path(sys.argv[1]), [float(sys.argv[3])] * int(sys.argv[2]), checkpoint="--checkpoint" in sys.argv)

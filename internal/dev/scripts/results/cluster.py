@@ -21,12 +21,6 @@ MEASURED = slice(-16, None)  # These steps of a scaling run are measured.
 
 Cell = collections.namedtuple("Cell", "method network workers system extra", defaults=[""])
 
-PREEMPTION = {
-    "dpt": ("dpt", "#0072b2"),
-    "torchrun-fork": ("torchrun, forked ranks", "#d55e00"),
-    "torchrun": ("torchrun", "#cc79a7"),
-}
-
 
 def read(name):
     return [json.loads(line) for line in (RESULTS / f"{name}.jsonl").read_text().splitlines()]
@@ -188,32 +182,6 @@ def write_estimates():
                          [[*key, *cells] for key, cells in rows.items()])
 
 
-def preemption():
-    rounds = collections.defaultdict(list)
-    for r in read("preemption"):
-        rounds[r["system"], bool(r["kills"])].append(r)
-    runs = {key: sorted(rs, key=lambda r: r["times"][-1])[len(rs) // 2] for key, rs in rounds.items()}
-    figure, ax = plt.subplots(figsize=(7, 3), layout="constrained")
-    rows = []
-    for system, (label, color) in PREEMPTION.items():
-        if (system, True) not in runs:
-            continue
-        baseline, killed = runs[system, False], runs[system, True]
-        before, after = baseline["times"][-1], killed["times"][-1]
-        both = rounds[system, False], rounds[system, True]
-        rows.append([label, *(", ".join(f"{r['times'][-1]:.1f}" for r in rs) for rs in both),
-                     f"{(after - before) / len(killed['kills']):.1f}", f"{before / after:.1%}",
-                     "yes" if len({r["digest"] for rs in both for r in rs}) == 1 else "no"])
-        ax.plot(killed["times"], [a - b for a, b in zip(killed["times"], baseline["times"])], label=label, color=color)
-    ax.vlines(runs["dpt", True]["kills"], 0, 1, transform=ax.get_xaxis_transform(), colors="#777777",
-              linestyles=":", label="Worker killed")
-    ax.set(xlabel="Time, s", ylabel="Cumulative time lost, s")
-    ax.legend(loc="upper left", framealpha=1)
-    save(figure, "preemption")
-    header = ["System", "Undisturbed, s", "With kills, s", "Lost per kill, s", "Goodput", "Identical result"]
-    sections.write_table("preemption", header, rows)
-
-
 plt.rcParams.update({"svg.fonttype": "none", "svg.hashsalt": "dpt", "axes.spines.top": False,
                      "axes.spines.right": False, "axes.grid": True, "grid.alpha": 0.25, "axes.titlesize": 11})
 
@@ -225,4 +193,3 @@ if __name__ == "__main__":
     plot_scaling(results)
     write_calibration()
     write_estimates()
-    preemption()
