@@ -1,8 +1,6 @@
 package coordinator
 
 import (
-	"log/slog"
-
 	"github.com/dptune/dpt/coordinator/internal/blobs"
 	"github.com/dptune/dpt/coordinator/internal/fsm"
 	"github.com/dptune/dpt/coordinator/internal/replica"
@@ -45,10 +43,8 @@ var (
 	ErrNoLocks = replica.ErrNoLocks
 	// ErrFormat reports a state directory that this version cannot read.
 	ErrFormat = replica.ErrFormat
+	// ErrRival reports that a replica of another cluster leads the same job.
+	ErrRival = replica.ErrRival
+	// ErrStateMissing reports that a replica lacks the trainer state that [Recover] needs.
+	ErrStateMissing = replica.ErrStateMissing
 )
-
-// Recover converts the state directory of a stopped replica to that of a coordinator without
-// peers, after the permanent loss of a majority.
-func Recover(dir string, logger *slog.Logger) (replica.Recovered, error) {
-	return replica.Recover(dir, logger)
-}

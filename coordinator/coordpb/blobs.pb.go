@@ -27,7 +27,9 @@ type FetchBlob struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Digest []byte                 `protobuf:"bytes,1,opt,name=digest,proto3" json:"digest,omitempty"` // BLAKE3 of the blob
 	// Extends this worker's deadlines during the transfer. Empty for a replica.
-	WorkerId      string `protobuf:"bytes,2,opt,name=worker_id,json=workerId,proto3" json:"worker_id,omitempty"`
+	WorkerId string `protobuf:"bytes,2,opt,name=worker_id,json=workerId,proto3" json:"worker_id,omitempty"`
+	// Makes the leader wait for this replica while it is a learner. Empty for a worker.
+	ReplicaId     string `protobuf:"bytes,3,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -72,6 +74,13 @@ func (x *FetchBlob) GetDigest() []byte {
 func (x *FetchBlob) GetWorkerId() string {
 	if x != nil {
 		return x.WorkerId
+	}
+	return ""
+}
+
+func (x *FetchBlob) GetReplicaId() string {
+	if x != nil {
+		return x.ReplicaId
 	}
 	return ""
 }
@@ -320,10 +329,12 @@ var File_blobs_proto protoreflect.FileDescriptor
 
 const file_blobs_proto_rawDesc = "" +
 	"\n" +
-	"\vblobs.proto\x12\fdpt.coord.v1\"@\n" +
+	"\vblobs.proto\x12\fdpt.coord.v1\"_\n" +
 	"\tFetchBlob\x12\x16\n" +
 	"\x06digest\x18\x01 \x01(\fR\x06digest\x12\x1b\n" +
-	"\tworker_id\x18\x02 \x01(\tR\bworkerId\"\x1f\n" +
+	"\tworker_id\x18\x02 \x01(\tR\bworkerId\x12\x1d\n" +
+	"\n" +
+	"replica_id\x18\x03 \x01(\tR\treplicaId\"\x1f\n" +
 	"\tBlobChunk\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\"Y\n" +
 	"\tStoreBlob\x12.\n" +

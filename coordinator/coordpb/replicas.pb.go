@@ -414,14 +414,15 @@ func (*ReplicaFinishedAck) Descriptor() ([]byte, []int) {
 
 // BlobReport replaces the replica's previous report.
 type BlobReport struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	WorkerAddr    string                 `protobuf:"bytes,2,opt,name=worker_addr,json=workerAddr,proto3" json:"worker_addr,omitempty"` // The host:port of its gRPC services.
-	Digests       [][]byte               `protobuf:"bytes,3,rep,name=digests,proto3" json:"digests,omitempty"`                         // The referenced blobs that the replica has.
-	Generation    uint64                 `protobuf:"varint,4,opt,name=generation,proto3" json:"generation,omitempty"`                  // With step, identifies the pending offer if the replica has its blob.
-	Step          int64                  `protobuf:"varint,5,opt,name=step,proto3" json:"step,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Id             string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	WorkerAddr     string                 `protobuf:"bytes,2,opt,name=worker_addr,json=workerAddr,proto3" json:"worker_addr,omitempty"` // The host:port of its gRPC services.
+	Digests        [][]byte               `protobuf:"bytes,3,rep,name=digests,proto3" json:"digests,omitempty"`                         // The referenced blobs that the replica has.
+	Generation     uint64                 `protobuf:"varint,4,opt,name=generation,proto3" json:"generation,omitempty"`                  // With step, identifies the pending offer, if the replica knows of one.
+	Step           int64                  `protobuf:"varint,5,opt,name=step,proto3" json:"step,omitempty"`
+	DownloadFailed bool                   `protobuf:"varint,6,opt,name=download_failed,json=downloadFailed,proto3" json:"download_failed,omitempty"` // The last attempt to download the missing blobs has failed.
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *BlobReport) Reset() {
@@ -487,6 +488,13 @@ func (x *BlobReport) GetStep() int64 {
 		return x.Step
 	}
 	return 0
+}
+
+func (x *BlobReport) GetDownloadFailed() bool {
+	if x != nil {
+		return x.DownloadFailed
+	}
+	return false
 }
 
 type BlobReportAck struct {
@@ -670,7 +678,7 @@ const file_replicas_proto_rawDesc = "" +
 	"\acluster\x18\x03 \x01(\tR\acluster\"!\n" +
 	"\x0fReplicaFinished\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"\x14\n" +
-	"\x12ReplicaFinishedAck\"\x8b\x01\n" +
+	"\x12ReplicaFinishedAck\"\xb4\x01\n" +
 	"\n" +
 	"BlobReport\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1f\n" +
@@ -680,7 +688,8 @@ const file_replicas_proto_rawDesc = "" +
 	"\n" +
 	"generation\x18\x04 \x01(\x04R\n" +
 	"generation\x12\x12\n" +
-	"\x04step\x18\x05 \x01(\x03R\x04step\"\x0f\n" +
+	"\x04step\x18\x05 \x01(\x03R\x04step\x12'\n" +
+	"\x0fdownload_failed\x18\x06 \x01(\bR\x0edownloadFailed\"\x0f\n" +
 	"\rBlobReportAck\"s\n" +
 	"\n" +
 	"LoadReport\x12\x0e\n" +

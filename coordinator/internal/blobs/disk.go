@@ -32,6 +32,9 @@ type File interface {
 	Sync() error
 }
 
+// Directory returns the Disk at a path of the file system.
+func Directory(path string) Disk { return &directory{path: path} }
+
 // directory is a Disk in the file system. It creates its directory with the first file.
 type directory struct {
 	path string

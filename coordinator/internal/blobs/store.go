@@ -46,14 +46,16 @@ type Store struct {
 	nextPartial int                  // Makes temporary file names unique.
 }
 
-// Open opens the store in dir, which need not exist: the first blob creates it.
-func Open(dir string, logger *slog.Logger) (*Store, error) {
-	return OpenOn(&directory{path: dir}, dir, logger)
+// Verify reads one blob on disk without changing a file; dir is used only in messages. The error wraps
+// ErrMissing or ErrCorrupt unless it is one of the disk.
+func Verify(disk Disk, dir string, d ids.Digest) error {
+	_, err := (&Store{disk: disk, dir: dir}).check(d)
+	return err
 }
 
-// OpenOn opens the store on disk; dir is used only in messages. It verifies every blob, sets
+// Open opens the store on disk; dir is used only in messages. It verifies every blob, sets
 // corrupt ones aside and removes incomplete ones.
-func OpenOn(disk Disk, dir string, logger *slog.Logger) (*Store, error) {
+func Open(disk Disk, dir string, logger *slog.Logger) (*Store, error) {
 	s := &Store{disk: disk, dir: dir, sizes: map[ids.Digest]int64{}}
 	names, err := disk.List()
 	if err != nil {

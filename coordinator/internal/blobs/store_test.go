@@ -18,7 +18,7 @@ import (
 
 func open(t *testing.T, dir string) *Store {
 	t.Helper()
-	s, err := Open(dir, slog.New(slog.DiscardHandler))
+	s, err := Open(Directory(dir), dir, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	return s
 }
@@ -173,7 +173,7 @@ func (f fullFile) Sync() error { return errors.Join(f.disk.syncErr, f.File.Sync(
 func TestFullDisk(t *testing.T) {
 	dir := t.TempDir()
 	disk := &full{directory: directory{path: dir}, room: 1 << 20}
-	s, err := OpenOn(disk, dir, slog.New(slog.DiscardHandler))
+	s, err := Open(disk, dir, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	old := []byte("the old one")
 	data := []byte("the new one")
@@ -234,7 +234,7 @@ func TestCorruption(t *testing.T) {
 			assert.ErrorContains(t, err, dir)
 
 			var log bytes.Buffer
-			again, err := Open(dir, slog.New(slog.NewTextHandler(&log, nil)))
+			again, err := Open(Directory(dir), dir, slog.New(slog.NewTextHandler(&log, nil)))
 			require.NoError(t, err)
 			assert.False(t, again.Has(d), "the reopened store has the corrupt blob")
 			assert.True(t, again.Has(ids.SumState(good)), "the reopened store lacks the good blob")

@@ -17,6 +17,10 @@ import (
 	"github.com/dptune/dpt/internal/net/identity"
 )
 
+// replicaChunkSize is the size in bytes of the chunks that a replica is sent. It must receive one within
+// Options.IdleTimeout, so larger chunks would never cross a slow link.
+const replicaChunkSize = 32 << 10
+
 // errUnwanted aborts the download of a blob that is no longer referenced.
 var errUnwanted = errors.New("the blob is no longer referenced")
 
@@ -43,7 +47,8 @@ func (s *Sync) fetch(ctx context.Context, addr string, b ids.Blob) (err error) {
 	}
 	defer conn.Close()
 
-	stream, err := coordpb.NewBlobsClient(conn).Fetch(ctx, &coordpb.FetchBlob{Digest: b.Digest[:]})
+	request := &coordpb.FetchBlob{Digest: b.Digest[:], ReplicaId: s.opts.Node.ID()}
+	stream, err := coordpb.NewBlobsClient(conn).Fetch(ctx, request)
 	if err != nil {
 		return fmt.Errorf("replica at %s: %w", addr, err)
 	}
@@ -118,15 +123,20 @@ func (s *Sync) receive(b ids.Blob, next func() ([]byte, error)) error {
 // Fetch implements coordpb.BlobsServer: it sends a blob to a replica or a worker.
 func (s *Sync) Fetch(m *coordpb.FetchBlob, stream grpc.ServerStreamingServer[coordpb.BlobChunk]) error {
 	digest, err := ids.DigestOf(m.Digest)
-	if err != nil || len(m.WorkerId) > coordpb.MaxNameLength {
-		return status.Errorf(codes.InvalidArgument, "blob for a worker id of %d bytes, want at most %d: %v",
-			len(m.WorkerId), coordpb.MaxNameLength, err)
+	if length := max(len(m.WorkerId), len(m.ReplicaId)); err != nil || length > coordpb.MaxNameLength {
+		return status.Errorf(codes.InvalidArgument, "blob for an id of %d bytes, want at most %d: %v",
+			length, coordpb.MaxNameLength, err)
 	}
 	worker := identity.Qualify(identity.StreamKey(stream.Context()), m.WorkerId)
 
+	chunkSize := coordpb.ChunkSize
+	if m.ReplicaId != "" {
+		chunkSize = replicaChunkSize
+	}
+
 	var sendErr error
 	err = s.read(ids.Blob{Digest: digest}, func(r io.Reader) error {
-		chunk := make([]byte, coordpb.ChunkSize)
+		chunk := make([]byte, chunkSize)
 		for {
 			n, err := io.ReadFull(r, chunk)
 			if n > 0 {
@@ -135,6 +145,7 @@ func (s *Sync) Fetch(m *coordpb.FetchBlob, stream grpc.ServerStreamingServer[coo
 					return sendErr
 				}
 				s.recordTransfer(worker)
+				s.recordFetch(m.ReplicaId)
 			}
 
 			if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {

@@ -58,7 +58,7 @@ func newTestReplica(t *testing.T) *testReplica {
 		addr: listener.Addr().String(),
 	}
 
-	store, err := blobs.Open(r.dir, slog.New(slog.DiscardHandler))
+	store, err := blobs.Open(blobs.Directory(r.dir), r.dir, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	r.sync = New(Options{
 		Node:        n,

@@ -138,28 +138,31 @@ func (m *Machine) Blob() ids.Blob {
 // Offered returns the pending offer, or nil.
 func (m *Machine) Offered() *Offer { return m.offer }
 
-// Blobs lists the blobs that a replica must keep: the current and offered states, and those that
-// may become the result.
-func (m *Machine) Blobs() (list []ids.Blob) {
-	add := func(b ids.Blob) {
-		if b.Size > 0 && !slices.Contains(list, b) {
-			list = append(list, b)
-		}
-	}
-
-	add(m.Blob())
-	for _, kept := range []*Best{m.best, m.initial, m.previous} {
-		if kept != nil {
-			add(kept.Blob)
-		}
-	}
-
+// Blobs lists the blobs that a replica must keep: the committed ones and the offered one.
+func (m *Machine) Blobs() []ids.Blob {
 	// An offered blob is not committed yet, but the leader counts this replica's copy toward the
 	// majority. Deleting it now could leave a committed step without its state.
-	if m.offer != nil {
-		add(m.offer.Blob)
+	list := m.CommittedBlobs()
+	if m.offer != nil && !slices.Contains(list, m.offer.Blob) {
+		list = append(list, m.offer.Blob)
 	}
+	return list
+}
 
+// CommittedBlobs lists the blobs of the current state and of those that may become the result.
+func (m *Machine) CommittedBlobs() []ids.Blob { return m.blobsFrom(0) }
+
+// TrainedBlobs is CommittedBlobs without the state of step 0, which follows from the job's settings.
+func (m *Machine) TrainedBlobs() []ids.Blob { return m.blobsFrom(1) }
+
+// blobsFrom lists the committed blobs of the given step and later ones.
+func (m *Machine) blobsFrom(first ids.Step) (list []ids.Blob) {
+	current := &Best{Step: m.step, Blob: m.Blob()}
+	for _, kept := range []*Best{current, m.best, m.initial, m.previous} {
+		if kept != nil && kept.Step >= first && kept.Blob.Size > 0 && !slices.Contains(list, kept.Blob) {
+			list = append(list, kept.Blob)
+		}
+	}
 	return list
 }
 

@@ -217,7 +217,7 @@ func fleetLeader(t testing.TB, j *job.Job, n *replica.Node, workers int) *Leader
 		Logger:           slog.New(slog.DiscardHandler),
 	}
 
-	store, err := blobs.Open(t.TempDir(), cfg.Logger)
+	store, err := blobs.Open(blobs.Directory(t.TempDir()), "blobs", cfg.Logger)
 	require.NoError(t, err)
 	cfg.Blobs = blobsync.New(blobsync.Options{
 		Node:      n,

@@ -137,7 +137,7 @@ func (s *scenario) start(steps, replicas int) {
 func (s *scenario) useBlobs() {
 	cfg := s.leader.cfg
 	cfg.InlineLimit = 1
-	store, err := blobs.Open(s.t.TempDir(), cfg.Logger)
+	store, err := blobs.Open(blobs.Directory(s.t.TempDir()), "blobs", cfg.Logger)
 	require.NoError(s.t, err)
 	s.leader.blobs = blobsync.New(blobsync.Options{Node: cfg.Node, Blobs: store, Logger: cfg.Logger})
 

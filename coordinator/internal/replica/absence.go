@@ -24,8 +24,11 @@ func (a absences) update(members []Member, now time.Time, logger *slog.Logger) {
 			logger.Info("replica returned", "id", m.ID, "after", now.Sub(since).Round(time.Second))
 		case !wasLost && m.IsLost():
 			a[m.ID] = now.Add(-m.Silent)
-			logger.Warn("replica lost; restart or replace it, because the job stops without a majority",
-				"id", m.ID, "address", m.Addr)
+			message := "replica lost; restart or replace it, because the job stops without a majority"
+			if !m.Voter {
+				message = "learner does not respond; start it, or remove it"
+			}
+			logger.Warn(message, "id", m.ID, "address", m.Addr)
 		}
 	}
 }

@@ -15,7 +15,8 @@ func TestAbsenceIsLoggedOnce(t *testing.T) {
 	review := func(silent time.Duration) string {
 		var log strings.Builder
 		now = now.Add(absenceGrace)
-		absent.update([]Member{{ID: "a"}, {ID: "b", Silent: silent}}, now, slog.New(slog.NewTextHandler(&log, nil)))
+		members := []Member{{ID: "a", Voter: true}, {ID: "b", Voter: true, Silent: silent}}
+		absent.update(members, now, slog.New(slog.NewTextHandler(&log, nil)))
 		return log.String()
 	}
 

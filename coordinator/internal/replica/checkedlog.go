@@ -29,7 +29,7 @@ const (
 	// DiskTimeout is how long a write may block before its replica stops.
 	DiskTimeout = 5 * time.Minute
 	// leaderDiskTimeout replaces it while other replicas could lead instead. raft sends heartbeats
-	// without touching the disk, so they would never start an election.
+	// without touching the disk, so they would never start an election (hashicorp/raft, issue 666).
 	leaderDiskTimeout = 15 * time.Second
 )
 

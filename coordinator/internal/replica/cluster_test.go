@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/dptune/dpt/coordinator/internal/fsm"
 	"github.com/dptune/dpt/coordinator/internal/replica"
 	"github.com/dptune/dpt/coordinator/internal/replicatest"
 )
@@ -22,16 +23,23 @@ import (
 // replicaSet manages replicas with persistent directories. A symbolic address such as a:1 maps to
 // the most recently opened listener.
 type replicaSet struct {
-	t    *testing.T
-	dirs map[string]string
-	open map[string]*replica.Node
+	t       *testing.T
+	dirs    map[string]string
+	storage map[string]replica.Storage // It replaces the files of some replicas.
+	open    map[string]*replica.Node
 
 	mu        sync.Mutex
 	listeners map[string]string // real addresses by name; guarded by mu
 }
 
 func newReplicaSet(t *testing.T) *replicaSet {
-	s := &replicaSet{t: t, dirs: map[string]string{}, open: map[string]*replica.Node{}, listeners: map[string]string{}}
+	s := &replicaSet{
+		t:         t,
+		dirs:      map[string]string{},
+		storage:   map[string]replica.Storage{},
+		open:      map[string]*replica.Node{},
+		listeners: map[string]string{},
+	}
 	t.Cleanup(func() {
 		for id := range s.open {
 			s.stop(id)
@@ -79,7 +87,7 @@ func (s *replicaSet) tryStart(peers ...string) (*replica.Node, error) {
 	s.mu.Unlock()
 
 	rep.Listener = l
-	n, err := replica.Open(s.dirs[rep.ID], replica.Storage{}, rep, 0, slog.New(slog.DiscardHandler))
+	n, err := replica.Open(s.dirs[rep.ID], s.storage[rep.ID], rep, 0, slog.New(slog.DiscardHandler))
 	if err != nil {
 		l.Close()
 		return nil, err
@@ -185,4 +193,10 @@ func (s *replicaSet) mustWait(id string, words ...string) {
 	for _, w := range words {
 		assert.Contains(s.t, s.open[id].Waiting(), w, id)
 	}
+}
+
+// recover converts the directory of a replica that has stopped.
+func (s *replicaSet) recover(id string) (replica.Recovered, error) {
+	accept := func(*fsm.Machine) error { return nil }
+	return replica.Recover(s.dirs[id], replica.Storage{}, accept, slog.New(slog.DiscardHandler))
 }

@@ -3,6 +3,7 @@ package replica
 import (
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"log/slog"
 	"os"
@@ -23,6 +24,10 @@ type Stopped struct {
 	// uncommitted.
 	Machine *fsm.Machine
 	log     *checkedLog
+}
+
+func newStopped(path string, store LogStore) *Stopped {
+	return &Stopped{Machine: fsm.New(), log: &checkedLog{path: path, store: store, fail: func(error) {}}}
 }
 
 // OpenStopped reads the log in a state directory. The caller must close the result.
@@ -64,7 +69,7 @@ func OpenStopped(dir string, logger *slog.Logger) (s *Stopped, err error) {
 		return nil, fmt.Errorf("open raft log %s: %w", path, err)
 	}
 
-	s = &Stopped{Machine: fsm.New(), log: &checkedLog{path: path, store: store, fail: func(error) {}}}
+	s = newStopped(path, store)
 	if err := s.replay(&snapshotDir{dir: filepath.Join(dir, snapshotsDir), logger: logger}); err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
@@ -89,7 +94,7 @@ func Peek(dir string, logger *slog.Logger) (*fsm.Machine, error) {
 }
 
 // replay applies the newest snapshot and the entries after it.
-func (s *Stopped) replay(snapshots *snapshotDir) error {
+func (s *Stopped) replay(snapshots raft.SnapshotStore) error {
 	list, err := snapshots.List()
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -107,11 +112,10 @@ func (s *Stopped) replay(snapshots *snapshotDir) error {
 
 	restored := uint64(0) // This is the last index that the snapshot covers.
 	if len(list) > 0 {
-		_, data, err := snapshots.read(list[0].ID)
-		if err != nil {
+		if err := s.restore(snapshots, list[0].ID); err != nil {
 			return err
 		}
-		if err := s.Machine.Restore(data); err != nil {
+		if stale, err := hasStaleTail(s.log, list[0]); stale || err != nil {
 			return err
 		}
 		restored = list[0].Index
@@ -138,6 +142,21 @@ func (s *Stopped) replay(snapshots *snapshotDir) error {
 	}
 
 	return nil
+}
+
+// restore replaces the machine's state with a snapshot.
+func (s *Stopped) restore(snapshots raft.SnapshotStore, id string) error {
+	_, from, err := snapshots.Open(id)
+	if err != nil {
+		return err
+	}
+	defer from.Close()
+
+	data, err := io.ReadAll(from)
+	if err != nil {
+		return err
+	}
+	return s.Machine.Restore(data)
 }
 
 // Close closes the log.

@@ -8,8 +8,10 @@ import (
 )
 
 // When a follower installs a snapshot, raft 1.7 keeps its old and possibly uncommitted entries,
-// followed by a gap, and would replicate them as leader. The Raft paper (section 7) discards them
-// unless the log contains the snapshot's last entry. supersedingSnapshots implements that rule.
+// followed by a gap, and would replicate them as leader (hashicorp/raft, issue 697). The Raft paper
+// (section 7) discards them unless the log contains the snapshot's last entry. supersedingSnapshots
+// implements that rule for the entries up to the snapshot. Later ones remain until the leader overwrites
+// them or the replica stops, because a running raft caches the index of its last entry.
 
 // supersedingSnapshots is a store that removes the entries which a snapshot supersedes.
 type supersedingSnapshots struct {
@@ -18,7 +20,8 @@ type supersedingSnapshots struct {
 	fail func(error) // fail stops the replica.
 }
 
-// newSupersedingSnapshots wraps store and completes any removal that a crash interrupted.
+// newSupersedingSnapshots wraps store and completes any removal that a crash interrupted. raft must not
+// be running.
 func newSupersedingSnapshots(
 	store raft.SnapshotStore, logs raft.LogStore, fail func(error),
 ) (*supersedingSnapshots, error) {
@@ -27,7 +30,30 @@ func newSupersedingSnapshots(
 	if err != nil || len(list) == 0 {
 		return s, err
 	}
-	return s, s.supersede(list[0].Index, list[0].Term)
+	if err := s.supersede(list[0].Index, list[0].Term); err != nil {
+		return s, err
+	}
+
+	stale, err := hasStaleTail(logs, list[0])
+	if err != nil || !stale {
+		return s, err
+	}
+	last, err := logs.LastIndex()
+	if err != nil {
+		return s, err
+	}
+	return s, logs.DeleteRange(list[0].Index+1, last)
+}
+
+// hasStaleTail reports whether the entries after a snapshot are from before its installation. The terms
+// in a valid log never decrease.
+func hasStaleTail(logs raft.LogStore, snapshot *raft.SnapshotMeta) (bool, error) {
+	var next raft.Log
+	err := logs.GetLog(snapshot.Index+1, &next)
+	if errors.Is(err, raft.ErrLogNotFound) {
+		return false, nil
+	}
+	return err == nil && next.Term < snapshot.Term, err
 }
 
 // supersede removes the entries up to index, unless the log has that entry with the same term.

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"log/slog"
 	"syscall"
 	"testing"
 
@@ -37,21 +38,24 @@ func TestSnapshotSupersedesEntries(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		terms []uint64
-		first uint64 // This is the first remaining entry, or 0.
+		// These are the first remaining entries, or 0, while raft runs and after a restart.
+		first, firstAfterRestart uint64
 	}{
-		{"the log has the snapshot's last entry", []uint64{1, 2, 3, 3, 3}, 1},
-		{"the log ends before", []uint64{1, 2}, 0},
-		{"the log has another leader's entries", []uint64{1, 2, 2, 2, 2}, 5},
-		{"the log has a gap", []uint64{1, 2, 0, 0, 3}, 5},
+		{"the log has the snapshot's last entry", []uint64{1, 2, 3, 3, 3}, 1, 1},
+		{"the log ends before", []uint64{1, 2}, 0, 0},
+		{"the log has another leader's entries", []uint64{1, 2, 2, 2, 2}, 5, 0},
+		{"the log has a gap", []uint64{1, 2, 0, 0, 3}, 5, 5},
 	} {
 		for _, crashed := range []bool{false, true} { // The crash occurs between the snapshot and the removal.
 			logs := logOf(t, c.terms...)
 			store := raft.NewInmemSnapshotStore()
 			s, err := newSupersedingSnapshots(store, logs, nil)
 			require.NoError(t, err)
+			want := c.first
 			if !crashed {
 				err = storeSnapshot(s)
 			} else {
+				want = c.firstAfterRestart
 				err = storeSnapshot(store)
 				if err == nil {
 					_, err = newSupersedingSnapshots(store, logs, nil)
@@ -60,9 +64,35 @@ func TestSnapshotSupersedesEntries(t *testing.T) {
 
 			first, _ := logs.FirstIndex()
 			require.NoErrorf(t, err, "%s, crashed %v", c.name, crashed)
-			assert.Equalf(t, c.first, first, "%s, crashed %v", c.name, crashed)
+			assert.Equalf(t, want, first, "%s, crashed %v", c.name, crashed)
 		}
 	}
+}
+
+// Replaying the stale entry would give the new snapshot an older term, so raft would restore the old one.
+func TestTakeOverIgnoresStaleEntries(t *testing.T) {
+	log := &checkedLog{store: OpenLog(t), fail: func(error) {}}
+	require.NoError(t, log.StoreLog(&raft.Log{Index: 5, Term: 2, Type: raft.LogNoop}))
+
+	snapshots, err := openSnapshots(t.TempDir(), slog.New(slog.DiscardHandler))
+	require.NoError(t, err)
+	installed, err := newMachine(nil).Snapshot()
+	require.NoError(t, err)
+	sink, err := snapshots.Create(1, 4, 3, raft.Configuration{}, 1, nil)
+	require.NoError(t, err)
+	require.NoError(t, installed.Persist(sink))
+
+	conf := raft.DefaultConfig()
+	conf.LocalID = singleID
+	conf.Logger = hclogTo(slog.New(slog.DiscardHandler))
+	self := raft.Server{ID: singleID, Address: singleID}
+	_, err = takeOver(conf, log, snapshots, self)
+	require.NoError(t, err)
+	require.NoError(t, log.close())
+
+	list, err := snapshots.List()
+	require.NoError(t, err)
+	assert.Equal(t, []raft.Server{self}, list[0].Configuration.Servers)
 }
 
 // A gap that a snapshot covers does not prevent startup.

@@ -13,7 +13,10 @@ import (
 
 // blobDisk implements coordinator.Storage.Blobs. A crash loses files that were not synced and
 // renamed.
-type blobDisk struct{ *mount }
+type blobDisk struct {
+	*mount
+	delay func() // If not nil, it is called before a file is synced.
+}
 
 // List implements coordinator.Storage.Blobs.
 func (f blobDisk) List() ([]string, error) {
@@ -100,6 +103,9 @@ func (w *blobFile) Sync() error {
 	took := between(w.rand, 50*time.Microsecond, 3*time.Millisecond)
 	w.disk.mu.Unlock()
 	time.Sleep(took)
+	if w.delay != nil {
+		w.delay()
+	}
 	return w.update(func(d *disk) error { d.files[w.name] = bytes.Clone(w.data); return nil })
 }
 

@@ -38,7 +38,8 @@ func addCommand() *cli.Command {
 	var r coordpb.Replica
 	cmd := cli.NewCommand("dpt coord add", "--coord ADDRESS --id ID --addr ADDRESS",
 		"Add a replica to a running coordinator. Start the new replica, before or after this command, with --join, "+
-			"an empty state directory and the job's settings. It becomes a voter once it has caught up.")
+			"an empty state directory and the job's settings. It becomes a voter once it has the log and the "+
+			"trainer state.")
 	cmd.Short = "Add a replica"
 
 	cmd.Examples = []cli.Example{
@@ -60,7 +61,8 @@ func removeCommand() *cli.Command {
 	var id string
 	cmd := cli.NewCommand("dpt coord remove", "--coord ADDRESS --id ID",
 		"Remove a replica, which may be the leader, from a running coordinator. The removed replica shuts down. "+
-			"The request is rejected if the remaining replicas would have no quorum.")
+			"The request is rejected if the remaining replicas would have no quorum, or would lack the trainer "+
+			"state.")
 	cmd.Short = "Remove a replica"
 	cmd.Examples = []cli.Example{{Command: "dpt coord remove --coord trainer:7070 --id a"}}
 	cmd.Group("Replica").String(&id, "id", "`ID` of the replica", cli.NotEmpty).Required()

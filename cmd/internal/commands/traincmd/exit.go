@@ -24,7 +24,7 @@ func (o *options) explain(cmd *cli.Command, err error) error {
 		return fmt.Errorf("stopped after committed step %d of %d; to resume, run: %s",
 			stopped.Step, stopped.Total, o.resumes)
 	case isAny(err, coordinator.ErrDiskHung, coordinator.ErrLoadHung, coordinator.ErrNoLeader,
-		coordinator.ErrOnlyThisReplica):
+		coordinator.ErrOnlyThisReplica, coordinator.ErrUndelivered):
 		return &cli.FaultyError{Err: withRemedy(err)}
 	case isAny(err, coordinator.ErrOtherCA, coordinator.ErrNoLocks, coordinator.ErrFormat, outputs.ErrOtherOutputs):
 		return fault.Permanent(withRemedy(err))
