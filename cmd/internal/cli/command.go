@@ -226,7 +226,7 @@ func (c *Command) validate() error {
 // takeRunDir turns the first argument into --out. See AcceptRunDir.
 func (c *Command) takeRunDir() error {
 	dir := c.Arg(0)
-	if err := ExistingDir(dir); err != nil {
+	if err := cmp.Or(NotURL(dir), ExistingDir(dir)); err != nil {
 		return c.Usagef("%s: %v", quoteIfNeeded(dir), err)
 	}
 	if next := c.Arg(1); next != "" && next != dir && ExistingDir(next) == nil {

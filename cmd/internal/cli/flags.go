@@ -13,7 +13,7 @@ import (
 
 // Group is a set of flags under one help heading. Its methods bind a variable, whose current value
 // becomes the default. Back quotes in the usage text mark the placeholder, as in "read the prompt
-// from `FILE`".
+// from `FILE`". A flag whose placeholder matches pathPlaceholder refuses a URL.
 type Group struct {
 	title string
 	cmd   *Command
@@ -28,7 +28,8 @@ type Flag struct {
 	defaultText string
 	values      []string // values lists the shell completions.
 	required    bool
-	private     bool // See Private.
+	private     bool   // See Private.
+	urlPrefix   string // See AcceptURLs.
 }
 
 // Required makes it a usage error to omit the flag.
@@ -221,12 +222,15 @@ func (f *Flag) complete(*cobra.Command, []string, string) ([]string, cobra.Shell
 // bind defines a flag that stores a value only after it has passed all checks.
 func bind[T any](g *Group, dst *T, name, usage, metavar string, format func(T) string, parse func(string) (T, error),
 	checks []Check[T]) *Flag {
-	g.cmd.set.Var(&value[T]{dst: dst, metavar: metavar, format: format, parse: parse, checks: checks}, name, usage)
-	return g.add(name)
+	v := &value[T]{dst: dst, metavar: metavar, format: format, parse: parse, checks: checks}
+	g.cmd.set.Var(v, name, usage)
+	v.flag = g.add(name)
+	return v.flag
 }
 
 // value adapts a variable to pflag.Value.
 type value[T any] struct {
+	flag    *Flag
 	dst     *T
 	metavar string
 	format  func(T) string
@@ -238,6 +242,9 @@ func (v *value[T]) String() string { return v.format(*v.dst) }
 func (v *value[T]) Type() string   { return v.metavar }
 
 func (v *value[T]) Set(text string) error {
+	if err := v.flag.checkURL(text); err != nil {
+		return &badValue{err}
+	}
 	parsed, err := v.parse(text)
 	if err != nil {
 		return &badValue{err}

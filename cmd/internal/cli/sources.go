@@ -181,6 +181,9 @@ func commandLineOnly(name string) bool { return strings.HasPrefix(name, "help") 
 // readFile fills unset flags from a TOML file. The table named after the command overrides
 // top-level keys, and other commands' tables are ignored.
 func (c *Command) readFile(path string) error {
+	if err := NotURL(path); err != nil {
+		return c.Usagef("--config %s: %v", path, err)
+	}
 	data, err := fsutil.ReadFile(path)
 	if err != nil {
 		return c.Usagef("--config: %v", err)

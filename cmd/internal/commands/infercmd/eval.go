@@ -22,6 +22,7 @@ import (
 	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/internal/owned"
 	"github.com/dptune/dpt/internal/strictjson"
+	"github.com/dptune/dpt/model/hub"
 	"github.com/dptune/dpt/model/pipeline"
 )
 
@@ -80,7 +81,8 @@ func Eval() *cli.Command {
 		", a task config FILE.toml, or a "+
 		"comma-separated list", jobflags.CheckTasks).DefaultText("the adapter's task")
 	g.String(&f.data, "data", "evaluate `PATH`: a data file, a directory, or a dataset on the hub; a directory "+
-		"holds the splits, or one subdirectory per task", models.CheckData).DefaultText("the data of RUN or FILE.toml")
+		"holds the splits, or one subdirectory per task", models.CheckData).DefaultText("the data of RUN or FILE.toml").
+		AcceptURLs(hub.DataPrefix)
 	g.String(&f.valData, "val-data", "evaluate the file or directory `PATH`, and take the defaults from the training "+
 		"data in --data", cli.Existing).DefaultText("part of --data")
 	f.columns.bindInputs(g)

@@ -26,6 +26,12 @@ func Report() *cli.Command {
 		DefaultText("the only DIR, or ./report for several")
 
 	cmd.Run = func(_ context.Context, std cli.IO) error {
+		for _, dir := range cmd.Args() {
+			if err := cli.NotURL(dir); err != nil {
+				return cmd.Usagef("%s: %s", dir, err)
+			}
+		}
+
 		switch len(cmd.Args()) {
 		case 0:
 			return cmd.Usagef("no directory given; pass the output directories of dpt sweep or dpt train")

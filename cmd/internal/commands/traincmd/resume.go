@@ -50,6 +50,9 @@ func Resume() *cli.Command {
 		if cmd.Arg(0) == "" {
 			return cmd.Usagef("no run given; pass the output directory of dpt train or dpt-coord")
 		}
+		if err := cli.NotURL(cmd.Arg(0)); err != nil {
+			return cmd.Usagef("%s: %s", cmd.Arg(0), err)
+		}
 		r.Credentials = cmd.GivenArgs(security.Names...)
 		return resumeRun(ctx, cmd.Arg(0), r, std)
 	}

@@ -141,7 +141,7 @@ func (f *Flags) bindData(g *cli.Group) {
 	g.String(&s.Tokenizer, "tokenizer", "load the tokenizer from `FILE` or a directory").DefaultText("the model's")
 	g.String(&s.Data, "data", "train on `PATH`: a CSV, JSON or Parquet file, a directory, or a dataset on the hub; "+
 		"a directory holds the splits, or one subdirectory per task; without it, a task config uses its own "+
-		"directory, and the embedded model uses toy data")
+		"directory, and the embedded model uses toy data").AcceptURLs(hub.DataPrefix)
 	g.String(&s.ValData, "val-data", "validate on the file or directory `PATH`", cli.NotEmpty).
 		DefaultText("part of --data")
 	g.String(&s.Template, "template", "format examples with template `NAME`: dpt, paper, t5, record for wsc, or "+

@@ -128,6 +128,9 @@ func RunArg(cmd *cli.Command, args []string, flag string) (string, error) {
 	if flag != "" {
 		return "", cmd.Usagef("unexpected argument %q; pass either RUN or --adapter", run)
 	}
+	if err := cli.NotURL(run); err != nil {
+		return "", cmd.Usagef("%s: %s", run, err)
+	}
 	if err := CheckRun(run); err != nil {
 		return "", cmd.Usagef("%s: %s; the first argument is the --out of dpt train", run, err)
 	}
