@@ -59,6 +59,7 @@ func TestMalformedLines(t *testing.T) {
 			`field "passage.entities[0].end" is 7`},
 		{"record", [2]string{`"answers"`, `"replies"`}, "want at least one answer",
 			`field "qas[0].answers" is missing`},
+		{"record", [2]string{`"idx": 8}`, `"id": "a1"}`}, "", "--data superglue"},
 		{"record", [2]string{`{"text"`, `[{"text"`}, "", "not a JSON object"},
 		{"rte", [2]string{`"entailment"`, `"neutral"`}, "want entailment or not_entailment",
 			`field "label" is the string "neutral"`},

@@ -35,6 +35,27 @@ func TestEvalPlan(t *testing.T) {
 	}
 }
 
+func TestChosenPatienceGetsEnoughEvaluations(t *testing.T) {
+	s := PaperSettings()
+	s.Steps = 10
+	s.BatchSize = 2
+	s.EvalFirst = false
+	s.EvalCount = 10
+	countEvaluations := func() int64 {
+		j, err := Load(s, slog.New(slog.DiscardHandler))
+		require.NoError(t, err)
+		return j.Spec.Steps / j.Spec.EvalEvery
+	}
+	require.EqualValues(t, 1, countEvaluations(), "the budget must allow only one")
+
+	s.Patience = 3
+	assert.EqualValues(t, 5, countEvaluations())
+
+	// A run that began with fewer evaluations must still resume.
+	s.KeepEvalSamples(Spec{Steps: 10, EvalEvery: 10}.Canonical())
+	assert.EqualValues(t, 1, countEvaluations())
+}
+
 // outputsOf returns the targets of a set as its outputs, each with the given loss.
 func outputsOf(set *EvalSet, loss float64) (outputs []*coordpb.Output) {
 	for _, e := range set.Examples(0, set.Len()) {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/user"
 	"path/filepath"
 	"syscall"
 	"testing"
@@ -47,6 +48,20 @@ func TestChoose(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestSetHome(t *testing.T) {
+	t.Setenv("HOME", "/chosen")
+	SetHome()
+	assert.Equal(t, "/chosen", os.Getenv("HOME"))
+
+	account, err := user.Current()
+	if err != nil {
+		t.Skip("this user has no account:", err)
+	}
+	t.Setenv("HOME", "")
+	SetHome()
+	assert.Equal(t, account.HomeDir, os.Getenv("HOME"))
 }
 
 func TestCacheIsInTheHome(t *testing.T) {

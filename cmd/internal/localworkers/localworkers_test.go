@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 
@@ -33,6 +35,20 @@ func TestOutputIsDiscardedAfterInterrupt(t *testing.T) {
 	err := run(t.Context(), 0, "host:7")
 	assert.Error(t, err)
 	assert.Empty(t, stderr.String(), "want the crash and no output")
+}
+
+func TestWorkersRunThisProgramAfterAnUpgrade(t *testing.T) {
+	self, err := os.Executable()
+	require.NoError(t, err)
+	assert.Equal(t, self, runningProgram(self))
+
+	if runtime.GOOS != "linux" {
+		t.Skip("only Linux keeps a link to a replaced program")
+	}
+	upgraded := filepath.Join(t.TempDir(), "dpt")
+	assert.Equal(t, "/proc/self/exe", runningProgram(upgraded), "the program was removed")
+	testutil.WriteFile(t, upgraded, nil)
+	assert.Equal(t, "/proc/self/exe", runningProgram(upgraded), "the program was replaced")
 }
 
 func TestCrashIsReported(t *testing.T) {

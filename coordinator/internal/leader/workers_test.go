@@ -179,6 +179,17 @@ func TestWaitingForReconnectingWorkers(t *testing.T) {
 	assert.Contains(t, l.waitReason(), "waiting for 1 worker; start one")
 }
 
+// Restarted workers need longer to load the model than a new leader waits for them at first.
+func TestResumedJobWaitsBrieflyAfterEachReadyWorker(t *testing.T) {
+	j := fleetJob(t, 2)
+	f := emptyFleet(t, j, fleetNode(t, j), 2)
+	f.leader.rejoinBy = time.Time{}
+
+	before := time.Now()
+	f.connect(0, f.ready("n"))
+	assert.True(t, f.leader.rejoinBy.After(before))
+}
+
 // waitAfter calls begin, and lets the timers that it starts run for d on a fake clock.
 func waitAfter(t *testing.T, begin func(), d time.Duration) {
 	now := time.Now().Round(0)

@@ -113,3 +113,18 @@ func TestFlagsOfOtherProgramsGetHints(t *testing.T) {
 		assert.ErrorContains(t, cmd.Parse([]string{flag, "1"}), want, flag)
 	}
 }
+
+func TestOnlyAnExistingFileIsCalledNoDirectory(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "train.jsonl")
+	resolve := func() error {
+		cmd := cli.NewCommand("dpt train", "", "")
+		f := Bind(cmd)
+		require.NoError(t, cmd.Parse([]string{"--data", path, "--task", "rte"}))
+		_, err := f.Resolve(t.Context(), nil, io.Discard)
+		return err
+	}
+	assert.NoError(t, resolve(), "loading the job reports the missing file")
+
+	require.NoError(t, os.WriteFile(path, nil, 0o644))
+	assert.ErrorContains(t, resolve(), "is not a directory")
+}
