@@ -225,8 +225,7 @@ func TestAdapterPredatesBuiltInTemplate(t *testing.T) {
 	assert.Truef(t, tasks[0] == lookup(t, "cb"), "got tasks %v", tasks)
 }
 
-// Versions up to 0.5 had no template in ReCoRD's format, so their adapters keep T5's own.
-func TestWSCAdapterPredatesTheRecordTemplate(t *testing.T) {
+func TestAdapterKeepsATemplateThatDiffersFromTheBuiltInOne(t *testing.T) {
 	old := lookup(t, "wsc").Config()
 	old.Templates = map[Template]TemplateConfig{Paper: old.Templates[Paper], T5: {Source: "wsc: {text}"}}
 	_, template, err := DescribedTasks(map[string]string{TasksKey: "[" + string(old.encode()) + "]", TemplateKey: "t5"})

@@ -43,7 +43,7 @@ func TestSimultaneousStartsAgreeOnOneCA(t *testing.T) {
 
 func TestCertificatesAreRestoredFromTheKeys(t *testing.T) {
 	dir := t.TempDir()
-	_, err := certs.Make(certs.Request{ // Version 0.4.0 wrote this with a fast clock.
+	_, err := certs.Make(certs.Request{ // These certificates are not valid yet.
 		Dir: dir, Leaves: [][]string{coordinatorHosts}, Roles: coordinatorRoles,
 		Now: time.Now().Add(8 * time.Hour), CAFor: time.Hour, LeafFor: time.Hour,
 	})

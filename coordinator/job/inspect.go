@@ -184,7 +184,7 @@ func InspectAdapter(path string) (*SavedAdapter, error) {
 		Model:      hub.NameOf(file.BaseModel()),
 		FineTuned:  file.FineTuned,
 		LinearHead: file.Head != nil,
-		Optimizer:  savedOptimizer(path, file.Metadata),
+		Optimizer:  savedOptimizer(file.Metadata),
 	}
 	if tasks != nil {
 		first := tasks[0]

@@ -11,7 +11,7 @@ import (
 // OutputNames are the files and directories that a job writes to its output directory.
 var OutputNames = []string{
 	"job.json", "metrics.jsonl", "eval.jsonl", "events.jsonl", "tensorboard", "trainer_state.json",
-	adapter.FileName, adapter.LegacyFileName, "final.safetensors", "adapter", "model", "final",
+	adapter.FileName, "final.safetensors", "adapter", "model", "final",
 }
 
 // IsOutput reports whether a slash-separated relative path can name one of a job's outputs.

@@ -2,17 +2,13 @@ package job
 
 import (
 	"cmp"
-	"encoding/json"
 	"fmt"
-	"io/fs"
-	"path/filepath"
 	"slices"
 	"strconv"
 
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/format"
-	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/optim"
 )
@@ -81,7 +77,7 @@ func (l *loader) ancestorOf(saved adapter.File, tasks []dataset.Task, hadHead bo
 		HoldoutRule: holdoutRuleOf(saved.Metadata, tasks),
 	}
 	if !a.Converted {
-		a.Optimizer = savedOptimizer(l.settings.Init, saved.Metadata)
+		a.Optimizer = savedOptimizer(saved.Metadata)
 	}
 	return a
 }
@@ -143,29 +139,19 @@ func (j *Job) recordTraining(metadata map[string]string, step ids.Step) {
 	}
 }
 
-// savedOptimizer returns the optimizer of the adapter at path, or nil if it is unknown.
-func savedOptimizer(path string, metadata map[string]string) *SavedOptimizer {
-	if rate, err := strconv.ParseFloat(metadata[rateKey], 64); err == nil {
-		headRate, _ := strconv.ParseFloat(metadata[headRateKey], 64) // It is zero if the entry is absent.
-		saved := &SavedOptimizer{Name: cmp.Or(metadata[optimizerKey], optim.AdamW), LR: rate, HeadLR: headRate}
-		if norm, err := strconv.ParseFloat(metadata[clipKey], 64); err == nil {
-			saved.MaxGradNorm = &norm
-		}
-		return saved
+// savedOptimizer returns the optimizer in an adapter's metadata, or nil if it records none.
+func savedOptimizer(metadata map[string]string) *SavedOptimizer {
+	rate, err := strconv.ParseFloat(metadata[rateKey], 64)
+	if err != nil {
+		return nil
 	}
 
-	// Before version 0.8, only the adapter's run recorded it. A run with an Ancestor is more recent, and
-	// has omitted it on purpose.
-	var run struct{ Settings Spec }
-	data, err := fs.ReadFile(fsutil.DirFS(filepath.Dir(path)), "job.json")
-	if err != nil || json.Unmarshal(data, &run) != nil || run.Settings.Ancestor != nil {
-		return nil
+	headRate, _ := strconv.ParseFloat(metadata[headRateKey], 64) // It is zero if the entry is absent.
+	saved := &SavedOptimizer{Name: cmp.Or(metadata[optimizerKey], optim.AdamW), LR: rate, HeadLR: headRate}
+	if norm, err := strconv.ParseFloat(metadata[clipKey], 64); err == nil {
+		saved.MaxGradNorm = &norm
 	}
-	spec := run.Settings
-	if spec.Method != metadata[adapter.MethodKey] || spec.ModelDigest != metadata["model_digest"] || spec.LR <= 0 {
-		return nil
-	}
-	return optimizerOf(spec)
+	return saved
 }
 
 // warnIfHoldoutWasTrainedOn warns if the job's holdout may contain training rows of its initial adapter,

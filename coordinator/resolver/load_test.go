@@ -11,6 +11,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/resolver"
 	"github.com/dptune/dpt/internal/testutil"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/hub"
 	"github.com/dptune/dpt/model/hub/hubtest"
 )
@@ -70,9 +71,14 @@ func TestDataOnTheHub(t *testing.T) {
 }
 
 func TestInitialAdapterOnTheHub(t *testing.T) {
+	const dim = 192
+	dir := t.TempDir()
+	prompt := adapter.File{Dim: dim, Length: 2, Embeddings: make([]float32, 2*dim)}
+	require.NoError(t, adapter.ExportPEFT(dir, prompt, "", adapter.Base{Dim: dim}))
+
 	files := map[string][]byte{}
 	for _, name := range []string{"adapter_config.json", "adapter_model.safetensors"} {
-		files[name] = testutil.ReadFile(t, "../../worker/launch/testdata/earlier-run/adapter", name)
+		files[name] = testutil.ReadFile(t, dir, name)
 	}
 	serve(t, files)
 

@@ -28,9 +28,6 @@ type ChatFormat struct {
 	OmitFromPrompt string
 	// Stop holds the tokens besides eos_token at which the model stops.
 	Stop []int32
-	// AppendsReply selects the tokens of version 0.2.0: the last reply follows the generation
-	// prompt without passing through the template, and ends with eos_token even if it is truncated.
-	AppendsReply bool
 }
 
 // templateDate is the date that templates see, because results must not depend on the time. It is

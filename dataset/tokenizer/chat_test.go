@@ -371,15 +371,6 @@ func TestFittedPromptsMatchTheTraining(t *testing.T) {
 	}
 }
 
-func TestFormerVersionAppendsTheReply(t *testing.T) {
-	template := turns + "<|im_start|>assistant<think>"
-	tok, err := WithChatFormat(mustOpenChat(t, template), ChatFormat{Template: template, AppendsReply: true})
-	require.NoError(t, err)
-	got, err := EncodeExchange(tok, conversationOf("u:q"), says("zzzz"), 0, 3)
-	require.NoError(t, err)
-	assert.Equal(t, "^user\nq$\n^assistant<think>«zz$»", showLoss(tok, got))
-}
-
 func TestLimitHoldsIfTheTemplateRejectsAShorterConversation(t *testing.T) {
 	const limit = 80
 	c := conversationOf("u:first", "a:"+strings.Repeat("z", 300), "u:second")

@@ -51,8 +51,6 @@ type config struct {
 	SplitSpecial        bool   `json:"split_special_tokens"`
 	TruncationSide      string `json:"truncation_side"`
 	truncationDirection string // truncationDirection comes from tokenizer.json, if present.
-
-	withoutOverrides func() (Tokenizer, error) // See WithoutOverrides.
 }
 
 // These keys of tokenizer_config.json make Transformers delete spaces when it decodes, and record

@@ -10,7 +10,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"sync"
 
 	"github.com/dptune/dpt/internal/fsutil"
 )
@@ -227,7 +226,6 @@ func openJSON(data []byte, cfg *config) (Tokenizer, error) {
 	switch m := file.Model; {
 	case m.MaxWord != nil:
 		t, err = openWordPiece(data, cfg)
-		cfg.withoutOverrides = sync.OnceValues(func() (Tokenizer, error) { return openWordPiece(data, &config{}) })
 	case m.Merges != nil && !file.PostProcessor.endsText():
 		t, err = openCausal(data, file.PostProcessor, cfg)
 		if err == nil {
@@ -235,7 +233,6 @@ func openJSON(data []byte, cfg *config) (Tokenizer, error) {
 		}
 	case m.Merges != nil && cfg.encoder:
 		t, err = openBPE(data, cfg)
-		cfg.withoutOverrides = sync.OnceValues(func() (Tokenizer, error) { return openBPE(data, &config{}) })
 	case m.Merges != nil || (m.Type != "Unigram" && m.Type != ""):
 		return nil, fmt.Errorf("%s has a model of type %q, want Unigram or, except for T5, WordPiece or BPE",
 			jsonFile, cmp.Or(m.Type, "BPE"))

@@ -12,9 +12,8 @@ import (
 // file applies them to encoders and T5.
 
 const (
-	prefixSpaceKey    = "add_prefix_space"
-	splitSpecialKey   = "split_special_tokens"
-	truncationSideKey = "truncation_side"
+	prefixSpaceKey  = "add_prefix_space"
+	splitSpecialKey = "split_special_tokens"
 )
 
 var (
@@ -127,26 +126,6 @@ func (c *config) inputOptions() inputOptions {
 // field or text instead of the last.
 func TruncatesLeft(t Tokenizer) bool { return optionsOf(t).truncatesLeft }
 
-// WithoutOverrides returns t as versions before 0.4.0 read it, which ignored the options that
-// override tokenizer.json, and the side of truncation.
-func WithoutOverrides(t Tokenizer) (Tokenizer, error) {
-	if optionsOf(t) != (inputOptions{}) {
-		t = withOptions(t, inputOptions{})
-	}
-	encoder, ok := t.(*templated)
-	if !ok || encoder.withoutOverrides == nil {
-		return t, nil
-	}
-
-	original, err := encoder.withoutOverrides()
-	if err != nil || original.Digest() == encoder.Tokenizer.Digest() {
-		return t, err
-	}
-	former := *encoder
-	former.Tokenizer = original
-	return &former, nil
-}
-
 // unsupportedOption is an option that no tokenizer of this package can apply as Transformers does.
 type unsupportedOption struct{ key, reason string }
 
@@ -188,8 +167,8 @@ func CheckOptions(t Tokenizer, configJSON []byte) error {
 }
 
 // IgnoredOptions returns the keys of a tokenizer_config.json that change the tokens in
-// Transformers, but that t does not apply. An adapter of an earlier version may have such a
-// tokenizer; see [WithoutOverrides].
+// Transformers, but that t does not apply. Training refuses them, but an adapter of another tool may
+// have them.
 func IgnoredOptions(t Tokenizer, configJSON []byte) (keys []string) {
 	c, err := parseConfig(configJSON)
 	if err != nil || DecoderOnly(t) {
@@ -199,15 +178,7 @@ func IgnoredOptions(t Tokenizer, configJSON []byte) (keys []string) {
 	for _, option := range c.unsupportedOptions(t) {
 		keys = append(keys, option.key)
 	}
-	requested := c.inputOptions()
-	applied := optionsOf(t)
-	if requested.splitsSpecial && !applied.splitsSpecial {
-		keys = append(keys, splitSpecialKey)
-	}
-	if requested.truncatesLeft && !applied.truncatesLeft {
-		keys = append(keys, truncationSideKey)
-	}
-	return slices.Compact(keys)
+	return keys
 }
 
 // ClassOptions returns the options of tokenizer_config.json with which the model's class in

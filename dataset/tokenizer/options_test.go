@@ -36,10 +36,6 @@ func TestOptionsOverrideWordPiece(t *testing.T) {
 	} {
 		tok := openWithOptions(t, []byte(uncasedJSON), options)
 		assert.Equal(t, want, tok.Encode(text), options)
-
-		former, err := WithoutOverrides(tok)
-		require.NoError(t, err)
-		assert.Equal(t, original, former.Encode(text), options)
 	}
 }
 
@@ -59,10 +55,9 @@ func TestSplitSpecialTokens(t *testing.T) {
 	tok := openWithOptions(t, []byte(vocabulary), "{"+option+"}")
 	assert.Equal(t, []int32{4, 1, 1, 1, 9}, tok.Encode("e[SEP][X]"))
 
-	former, err := WithoutOverrides(tok)
-	require.NoError(t, err)
-	assert.Equal(t, []int32{4, 2, 9}, former.Encode("e[SEP][X]"))
-	assert.NotEqual(t, VocabularyDigest(former), VocabularyDigest(tok))
+	plain := openWithOptions(t, []byte(vocabulary), "{}")
+	assert.Equal(t, []int32{4, 2, 9}, plain.Encode("e[SEP][X]"))
+	assert.NotEqual(t, VocabularyDigest(plain), VocabularyDigest(tok))
 
 	byT5 := `{"tokenizer_class": "ByT5Tokenizer", ` + option + "}"
 	bytes, err := OpenFS(fstest.MapFS{configFile: {Data: []byte(byT5)}}, "test")
@@ -83,10 +78,6 @@ func TestTruncationSide(t *testing.T) {
 	} {
 		tok := openWithOptions(t, []byte(c.vocabulary), c.options)
 		assert.Equal(t, c.want, EncodeTruncated(tok, "e e 你", 4), name)
-
-		former, err := WithoutOverrides(tok)
-		require.NoError(t, err)
-		assert.Equal(t, []int32{3, 4, 4, 2}, EncodeTruncated(former, "e e 你", 4), name)
 	}
 }
 
@@ -128,13 +119,9 @@ func TestUnsupportedOptions(t *testing.T) {
 	}
 }
 
-func TestEarlierVersionsIgnoreOptions(t *testing.T) {
+func TestWordPieceSupportsAllOptions(t *testing.T) {
 	const options = `{"truncation_side": "left", "split_special_tokens": true, "add_prefix_space": false}`
 	tok := openWithOptions(t, []byte(uncasedJSON), options)
 	assert.NoError(t, CheckOptions(tok, []byte(options)))
 	assert.Empty(t, IgnoredOptions(tok, []byte(options)))
-
-	former, err := WithoutOverrides(tok)
-	require.NoError(t, err)
-	assert.Equal(t, []string{"split_special_tokens", "truncation_side"}, IgnoredOptions(former, []byte(options)))
 }

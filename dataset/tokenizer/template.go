@@ -44,7 +44,6 @@ type templated struct {
 	Tokenizer
 	single, pair template // pair has no parts if the model does not separate two texts.
 	SentenceSettings
-	withoutOverrides func() (Tokenizer, error) // withoutOverrides may be nil; see WithoutOverrides.
 }
 
 func (t *templated) Encode(text string) []int32 {
@@ -251,7 +250,7 @@ func withTemplates(t Tokenizer, p *postProcessor, cfg *config) (Tokenizer, error
 	if len(single.Parts[0]) == 0 {
 		return t, nil
 	}
-	return &templated{t, single, pair, SentenceSettings{MaxLength: cfg.maxLength()}, cfg.withoutOverrides}, nil
+	return &templated{t, single, pair, SentenceSettings{MaxLength: cfg.maxLength()}}, nil
 }
 
 // SentenceSettings holds the preprocessing that the files of sentence-transformers specify.

@@ -141,7 +141,7 @@ func (file File) Check(m Model, logger *slog.Logger) error {
 
 	// The digest comes first, because another model explains any difference in shape.
 	trained := file.Metadata["model_digest"]
-	if trained != "" && !m.hasDigest(trained) {
+	if trained != "" && trained != hex.EncodeToString(m.Digest[:]) {
 		return fmt.Errorf("it was trained on another model than %s; load %s",
 			m.Name, cmp.Or(file.Metadata["base_model"], "the model with digest "+trained))
 	}
@@ -295,14 +295,4 @@ func (o Options) WithLoRAOf(l *LoRA, base Base, decoder bool) Options {
 
 	o.LoRATargets = cmp.Or(o.LoRATargets, strings.Join(names, ","))
 	return o
-}
-
-// hasDigest reports whether an adapter's hexadecimal digest is the model's. Before version 0.7, it
-// covered only the architecture and the weights.
-func (m Model) hasDigest(recorded string) bool {
-	digest, err := hex.DecodeString(recorded)
-	if err != nil || len(digest) != len(m.Digest) {
-		return false
-	}
-	return [32]byte(digest) == m.Digest || m.FinishDigest([32]byte(digest)) == m.Digest
 }

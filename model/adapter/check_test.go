@@ -3,7 +3,6 @@ package adapter
 import (
 	"encoding/json"
 	"errors"
-	"fmt"
 	"log/slog"
 	"path/filepath"
 	"strings"
@@ -88,15 +87,4 @@ func TestAdapterIsCheckedAgainstItsConfigAndModel(t *testing.T) {
 			assert.LessOrEqualf(t, got.Len(), 0, "with {%s}", c.config)
 		}
 	}
-}
-
-func TestAdapterOfVersion06FitsAModelWithAGenerationStartToken(t *testing.T) {
-	weightsDigest := [32]byte{1}
-	base := Base{Dim: 2, GenerationStart: new(int32(5))}
-	m := Model{Base: base, Digest: base.FinishDigest(weightsDigest)}
-	file := File{
-		Dim: 2, Length: 1, Embeddings: []float32{1, 2},
-		Metadata: map[string]string{"model_digest": fmt.Sprintf("%x", weightsDigest)},
-	}
-	assert.NoError(t, file.Check(m, slog.New(slog.DiscardHandler)))
 }

@@ -1,9 +1,10 @@
 package adapter
 
 import (
-	"github.com/dptune/dpt/internal/fault"
 	"os"
 	"path/filepath"
+
+	"github.com/dptune/dpt/internal/fault"
 )
 
 const (
@@ -11,8 +12,6 @@ const (
 	FileName = "adapter.safetensors"
 	// FinalFileName is the name of the last adapter in a run's output directory.
 	FinalFileName = "final.safetensors"
-	// LegacyFileName is the name that version 0.1.0 used instead of FileName.
-	LegacyFileName = "prompt.safetensors"
 )
 
 // InRun returns the path of the best adapter in a run's output directory, or "" if it has none.
@@ -20,11 +19,9 @@ func InRun(dir string) string {
 	if info, err := os.Stat(dir); err == nil && !info.IsDir() {
 		return ""
 	}
-	for _, name := range []string{FileName, LegacyFileName} {
-		path := filepath.Join(dir, name)
-		if info, err := os.Stat(path); fault.IsIO(err) || err == nil && info.Mode().IsRegular() {
-			return path // A read reports an I/O error.
-		}
+	path := filepath.Join(dir, FileName)
+	if info, err := os.Stat(path); fault.IsIO(err) || err == nil && info.Mode().IsRegular() {
+		return path // A read reports an I/O error.
 	}
 	return ""
 }

@@ -30,11 +30,6 @@ const PEFTDirName = "adapter"
 
 // RecordTokenizer adds a tokenizer's identity and chat format to an adapter's metadata.
 func RecordTokenizer(metadata map[string]string, t tokenizer.Tokenizer) {
-	format := tokenizer.ChatFormatOf(t)
-	if format.AppendsReply {
-		return // An adapter of version 0.2.0 is recognized by the lack of these entries.
-	}
-
 	metadata[keyVocabulary] = vocabularyOf(t)
 	if tokenizer.KeepsSentinels(t) {
 		metadata[keySentinels] = "true"
@@ -46,6 +41,7 @@ func RecordTokenizer(metadata map[string]string, t tokenizer.Tokenizer) {
 		return
 	}
 
+	format := tokenizer.ChatFormatOf(t)
 	arguments, _ := json.Marshal(format.Arguments) // They are booleans and strings.
 	metadata[keyArguments] = string(arguments)
 	metadata[keyTemplate] = format.Template
@@ -107,20 +103,12 @@ type Tokenization struct {
 // An adapter of another tool records none. It uses the tokenizer or the chat template in its
 // directory, if there is one and the user chose none.
 func (file File) Tokenization(base tokenizer.Tokenizer, chosen bool) (out Tokenization, err error) {
-	base, err = file.asTrained(base)
-	if err != nil {
-		return out, err
-	}
-
 	out.Tokenizer = base
 	recorded := file.Metadata[keyVocabulary]
 	mayUseOwn := !chosen && file.files != nil && recorded != vocabularyOf(base)
 	if mayUseOwn && !file.FineTuned && tokenizer.HasVocabulary(file.files) {
 		out.Files = file.files
 		out.Tokenizer, err = ownTokenizer(file.files, base)
-		if err == nil {
-			out.Tokenizer, err = file.asTrained(out.Tokenizer)
-		}
 		if err != nil {
 			return out, err
 		}
@@ -143,8 +131,6 @@ func (file File) Tokenization(base tokenizer.Tokenizer, chosen bool) (out Tokeni
 	case recorded != "":
 		out.Tokenizer, err = file.withRecordedFormat(out.Tokenizer, format, chosen)
 		return out, err
-	case file.Metadata["model_digest"] != "":
-		format.AppendsReply = true
 	case mayUseOwn:
 		own, err := tokenizer.ReadChatTemplate(file.files)
 		if err != nil {
@@ -155,20 +141,6 @@ func (file File) Tokenization(base tokenizer.Tokenizer, chosen bool) (out Tokeni
 
 	out.Tokenizer, err = tokenizer.WithChatFormat(out.Tokenizer, format)
 	return out, err
-}
-
-// asTrained returns t or, if a version before 0.4.0 trained the adapter, t as that version read it.
-func (file File) asTrained(t tokenizer.Tokenizer) (tokenizer.Tokenizer, error) {
-	recorded := file.Metadata[keyVocabulary]
-	if file.Metadata["model_digest"] == "" || recorded == vocabularyOf(t) {
-		return t, nil
-	}
-
-	former, err := tokenizer.WithoutOverrides(t)
-	if err == nil && (recorded == "" || recorded == vocabularyOf(former)) {
-		return former, nil
-	}
-	return t, err
 }
 
 // ownTokenizer opens the tokenizer in an adapter's directory. It returns base if that has the same

@@ -151,8 +151,8 @@ func (c *Client) Adapter(ctx context.Context, r Repo) (dir string, err error) {
 	return c.downloadAdapter(ctx, r)
 }
 
-// completeAdapter downloads the tokenizer of a cached commit, which version 0.2.0 and other
-// programs omit. If the hub is unreachable, it only warns.
+// completeAdapter downloads the tokenizer of a cached commit, which other programs omit. If the
+// hub is unreachable, it only warns.
 func (c *Client) completeAdapter(ctx context.Context, r Repo) {
 	unknown := func(name string) bool {
 		_, notCached := os.Stat(filepath.Join(c.snapshot(r, r.Revision), name))

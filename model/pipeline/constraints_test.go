@@ -69,5 +69,4 @@ func TestDigestCoversTheStartOfGeneration(t *testing.T) {
 
 	other := openWithGeneration(t, `{"decoder_start_token_id": 2}`)
 	assert.NotEqual(t, plain.Backbone().Digest(), other.Backbone().Digest())
-	assert.NoError(t, other.SetAdapter("of version 0.6", zeroPrompt(plain)))
 }

@@ -165,12 +165,6 @@ func TestStepZeroDescribesItsOwnWeights(t *testing.T) {
 	}
 }
 
-func TestEarlierAdapterHasTheOptimizerOfItsRun(t *testing.T) {
-	found, err := job.InspectAdapter(earlierRun)
-	require.NoError(t, err)
-	assert.Equal(t, &job.SavedOptimizer{Name: "adamw", LR: 0.3}, found.Optimizer)
-}
-
 func TestShortTrialScoresTheWholeSplitAfterTraining(t *testing.T) {
 	testutil.Watchdog(t)
 	words := []string{"dog", "red"}

@@ -191,7 +191,7 @@ func TestTrainRefusesOtherClients(t *testing.T) {
 	testutil.Watchdog(t)
 	listener := testutil.Listen(t)
 	cfg := Config{Config: coordinator.Config{
-		Settings: earlierSettings(), Stay: true, Listener: listener, Out: t.TempDir(),
+		Settings: shortSettings(), Stay: true, Listener: listener, Out: t.TempDir(),
 	}}
 	var running sync.WaitGroup
 	running.Go(func() { _, _ = Run(t.Context(), cfg) })
@@ -209,7 +209,7 @@ func TestRunOfASweepRecordsTheFailureOfItsWorkers(t *testing.T) {
 	testutil.Watchdog(t)
 	failure := &worker.PermanentError{Err: errors.New("out of memory")}
 	cfg := Config{
-		Config:    coordinator.Config{Settings: earlierSettings(), InSweep: true, Out: t.TempDir()},
+		Config:    coordinator.Config{Settings: shortSettings(), InSweep: true, Out: t.TempDir()},
 		RunWorker: func(context.Context, int, string) error { return failure },
 	}
 	_, err := Run(t.Context(), cfg)

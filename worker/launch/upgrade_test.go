@@ -1,6 +1,8 @@
 package launch
 
 import (
+	"bytes"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -10,18 +12,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator"
-	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/testutil"
-	"github.com/dptune/dpt/model/adapter"
 )
 
-// earlierRun is the output directory of a finished job of an earlier version. It must not be
-// regenerated.
-const earlierRun = "testdata/earlier-run"
-
-// earlierSettings returns the settings of earlierRun.
-func earlierSettings() job.Settings {
+func shortSettings() job.Settings {
 	s := job.PaperSettings()
 	s.Task = "cb"
 	s.Steps = 2
@@ -30,6 +25,20 @@ func earlierSettings() job.Settings {
 	s.Bottleneck = 1
 	s.EvalEvery = -1
 	return s
+}
+
+// runOfAnotherFormat returns the directory of a finished job whose settings and state claim the format 1.
+func runOfAnotherFormat(t *testing.T) string {
+	out := t.TempDir()
+	_, err := Run(t.Context(), Config{Config: coordinator.Config{Settings: shortSettings(), Out: out}})
+	require.NoError(t, err)
+
+	current := fmt.Appendf(nil, `"Format": %d`, job.CurrentFormat)
+	description := testutil.ReadFile(t, out, "job.json")
+	require.Contains(t, string(description), string(current))
+	testutil.WriteFile(t, filepath.Join(out, "job.json"), bytes.Replace(description, current, []byte(`"Format": 1`), 1))
+	testutil.WriteFile(t, filepath.Join(out, "state", "format"), []byte("1\n"))
+	return out
 }
 
 // contentsOf returns the files below dir by path. A directory has empty contents.
@@ -48,6 +57,7 @@ func contentsOf(t *testing.T, dir string) map[string]string {
 
 // The version that wrote a run must still be able to finish it after this one has refused it.
 func TestRunOfAnotherFormatIsRefusedUntouched(t *testing.T) {
+	earlierRun := runOfAnotherFormat(t)
 	for name, test := range map[string]struct {
 		remove    []string
 		overwrite bool
@@ -66,24 +76,11 @@ func TestRunOfAnotherFormatIsRefusedUntouched(t *testing.T) {
 			}
 			before := contentsOf(t, out)
 
-			cfg := coordinator.Config{Settings: earlierSettings(), Out: out, Overwrite: test.overwrite}
+			cfg := coordinator.Config{Settings: shortSettings(), Out: out, Overwrite: test.overwrite}
 			_, err := Run(t.Context(), Config{Config: cfg})
 			assert.ErrorIs(t, err, test.want)
 			assert.ErrorContains(t, err, "start a new run from the old run's adapter")
 			assert.Equal(t, before, contentsOf(t, out))
 		})
 	}
-}
-
-func TestNewRunStartsFromAnEarlierAdapter(t *testing.T) {
-	for _, name := range []string{"adapter.safetensors", "adapter"} {
-		_, err := adapter.Read(filepath.Join(earlierRun, name))
-		assert.NoError(t, err, name)
-	}
-
-	s := earlierSettings()
-	s.Init = filepath.Join(earlierRun, "adapter.safetensors")
-	result, err := Run(t.Context(), Config{Config: coordinator.Config{Settings: s, Out: t.TempDir()}})
-	require.NoError(t, err)
-	assert.Equal(t, ids.Step(2), result.Steps)
 }

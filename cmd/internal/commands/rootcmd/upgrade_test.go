@@ -105,6 +105,14 @@ func TestRunOfThePreviousReleaseResumes(t *testing.T) {
 	assertUndisturbed(t, "train", "train")
 }
 
+func TestAdapterOfThePreviousReleaseLoads(t *testing.T) {
+	enterPreviousRelease(t)
+	for _, adapter := range []string{"train", "train/adapter"} {
+		code, _, errs := cmdtest.RunExact(t, nil, "predict", adapter, "1 + 1", "--model", "model")
+		assert.Zero(t, code, errs)
+	}
+}
+
 func TestJobThatStartsOverHasTheCurrentDefaults(t *testing.T) {
 	testutil.Extended(t)
 	enterPreviousRelease(t)

@@ -64,7 +64,7 @@ func TestEncoderReadsTheWholeDocument(t *testing.T) {
 	assert.Contains(t, string(testutil.ReadFile(t, filepath.Join(out, "sentence_bert_config.json"))), ": 21")
 }
 
-// Version 0.2.0 recorded no window, and its adapters were trained on truncated texts.
+// An adapter that records no window was trained on truncated texts.
 func TestAdapterWithoutWindowsTruncates(t *testing.T) {
 	testutil.Extended(t)
 	file, err := adapter.Read(trainOnDocuments(t) + "/" + adapter.FileName)

@@ -33,6 +33,7 @@ func writeJobFile(t *testing.T, dir string, seed uint64, accuracy float64, chang
 	}
 	f := outputs.JobFile{
 		Settings: spec, Finished: true, AdapterStep: 9, StateDigest: fmt.Sprint(accuracy),
+		EvalRowsDigest:    "old",
 		Majority:          []byte(`{"accuracy":52}`),
 		UntunedEvaluation: &outputs.EvalLine{Examples: 100, Metrics: []byte(`{"accuracy":55}`)},
 	}
@@ -171,7 +172,7 @@ func TestFailedRunSuppliesTheUntunedBaseline(t *testing.T) {
 	writeJobFile(t, dir, 1, 60, func(f *outputs.JobFile) { f.UntunedEvaluation = nil })
 	writeJobFile(t, dir, 2, 0, func(f *outputs.JobFile) {
 		f.Finished = false
-		f.Settings.EvalDigest = "new"
+		f.EvalRowsDigest = "new"
 	})
 	assert.NotContains(t, markdownOf(t, dir), "55.00", "the baseline of other data")
 

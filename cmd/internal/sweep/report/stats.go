@@ -36,8 +36,7 @@ type scoredRows struct {
 func scoredRowsOf(f *outputs.JobFile) scoredRows {
 	spec := f.Settings
 	return scoredRows{
-		// Runs before version 0.8 lack the first digest, and cross-validation scores the training rows.
-		digest:   cmp.Or(f.EvalRowsDigest, spec.EvalDigest, spec.TrainDigest),
+		digest:   cmp.Or(f.EvalRowsDigest, spec.TrainDigest), // Cross-validation scores the training rows.
 		examples: spec.EvalExamples,
 		isSample: spec.MaxEvalSamples > 0,
 	}

@@ -327,7 +327,7 @@ func TestFiles(t *testing.T) {
 	first := newAdapter(t, 1, "cb")
 	second := newAdapter(t, 2, "cb")
 	write("a.safetensors", first)
-	write("run/"+adapter.LegacyFileName, first)
+	write("run/"+adapter.FileName, first)
 	testutil.WriteFile(t, filepath.Join(dir, "notes.txt"), []byte("no adapter"))
 	testutil.WriteFile(t, filepath.Join(dir, "bad.safetensors"), []byte("no adapter"))
 	require.NoError(t, adapter.ExportPEFT(filepath.Join(dir, "adapter"), first, "", adapter.Base{Dim: first.Dim}))
