@@ -26,14 +26,8 @@ type claim struct {
 
 // claim returns this replica's claim, or nil unless it leads a job.
 func (n *Node) claim() *claim {
-	select {
-	case <-n.started:
-	default:
-		return nil
-	}
-
 	at := n.machine.position.Load()
-	if !n.IsCaughtUpLeader() || at.jobID == "" {
+	if !n.hasStarted() || !n.IsCaughtUpLeader() || at.jobID == "" {
 		return nil
 	}
 

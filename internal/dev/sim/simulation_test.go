@@ -85,6 +85,8 @@ func TestRareSeeds(t *testing.T) {
 	for _, seed := range []uint64{
 		1479,  // All processes are suspended while a watcher is returning.
 		1746,  // The Hello of a stopped worker arrives after that of its successor.
+		5304,  // A new replica replays a configuration in which it is the only voter.
+		7174,  // A leader whose entries do not arrive stops while it waits for a barrier.
 		12771, // The disk fails between the commit of an entry and its application.
 	} {
 		runner.runSeeds(t, seed, 1, func(o outcome) bool {
