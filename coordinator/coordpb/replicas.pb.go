@@ -420,7 +420,7 @@ type BlobReport struct {
 	Digests        [][]byte               `protobuf:"bytes,3,rep,name=digests,proto3" json:"digests,omitempty"`                         // The referenced blobs that the replica has.
 	Generation     uint64                 `protobuf:"varint,4,opt,name=generation,proto3" json:"generation,omitempty"`                  // With step, identifies the pending offer, if the replica knows of one.
 	Step           int64                  `protobuf:"varint,5,opt,name=step,proto3" json:"step,omitempty"`
-	DownloadFailed bool                   `protobuf:"varint,6,opt,name=download_failed,json=downloadFailed,proto3" json:"download_failed,omitempty"` // The last attempt to download the missing blobs has failed.
+	DownloadFailed bool                   `protobuf:"varint,6,opt,name=download_failed,json=downloadFailed,proto3" json:"download_failed,omitempty"` // The last attempt to download the missing blobs has received no data.
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }

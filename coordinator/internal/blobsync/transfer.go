@@ -54,8 +54,10 @@ func (s *Sync) fetch(ctx context.Context, addr string, b ids.Blob) (err error) {
 	}
 
 	err = s.receive(b, func() ([]byte, error) {
-		m, err := stream.Recv()
+		// The timer does not run while a chunk is written, or a slow disk would look like a silent peer.
 		idle.Reset(s.opts.IdleTimeout)
+		m, err := stream.Recv()
+		idle.Stop()
 		switch {
 		case err == io.EOF:
 			return nil, err
@@ -67,6 +69,7 @@ func (s *Sync) fetch(ctx context.Context, addr string, b ids.Blob) (err error) {
 			return nil, &peerError{errUnwanted}
 		}
 
+		s.received = true
 		return m.Data, nil
 	})
 	if err != nil {
@@ -132,6 +135,7 @@ func (s *Sync) Fetch(m *coordpb.FetchBlob, stream grpc.ServerStreamingServer[coo
 	chunkSize := coordpb.ChunkSize
 	if m.ReplicaId != "" {
 		chunkSize = replicaChunkSize
+		s.beginFetch(m.ReplicaId, digest)
 	}
 
 	var sendErr error
@@ -145,7 +149,7 @@ func (s *Sync) Fetch(m *coordpb.FetchBlob, stream grpc.ServerStreamingServer[coo
 					return sendErr
 				}
 				s.recordTransfer(worker)
-				s.recordFetch(m.ReplicaId)
+				s.continueFetch(m.ReplicaId, digest)
 			}
 
 			if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {

@@ -24,6 +24,7 @@ import (
 // the most recently opened listener.
 type replicaSet struct {
 	t       *testing.T
+	job     string // It is the ID of the job that commit starts.
 	dirs    map[string]string
 	storage map[string]replica.Storage // It replaces the files of some replicas.
 	open    map[string]*replica.Node
@@ -35,6 +36,7 @@ type replicaSet struct {
 func newReplicaSet(t *testing.T) *replicaSet {
 	s := &replicaSet{
 		t:         t,
+		job:       "job",
 		dirs:      map[string]string{},
 		storage:   map[string]replica.Storage{},
 		open:      map[string]*replica.Node{},
@@ -147,6 +149,7 @@ func (s *replicaSet) commit(to int64) {
 	eventually(s.t, fmt.Sprintf("step %d is committed", to), func() bool {
 		n := s.leader()
 		entries := replicatest.Start(1000)
+		entries[0].GetJobStarted().JobId = s.job
 		if status := n.Status(); status.Started {
 			entries = replicatest.Steps(int64(status.Step)+1, to, 8)
 		}

@@ -19,8 +19,8 @@ var ErrRival = errors.New("two replicas lead the same job")
 type claim struct {
 	Replica string   `json:"replica"`
 	Cluster string   `json:"cluster"` // Cluster is a display name.
-	Job     string   `json:"job"`     // Job is the original ID, which a resumed job keeps.
-	Voters  int      `json:"voters"`  // Voters is the size of the replica's cluster.
+	Job     string   `json:"job"`
+	Voters  int      `json:"voters"` // Voters is the size of the replica's cluster.
 	Step    ids.Step `json:"step"`
 }
 
@@ -34,7 +34,7 @@ func (n *Node) claim() *claim {
 	return &claim{
 		Replica: n.ID(),
 		Cluster: n.Cluster(),
-		Job:     ids.OriginalID(at.jobID),
+		Job:     at.jobID,
 		Voters:  n.countVoters(),
 		Step:    at.step,
 	}
@@ -44,15 +44,12 @@ func (c *claim) String() string {
 	return fmt.Sprintf("%s of cluster %s at step %d", c.Replica, c.Cluster, c.Step)
 }
 
-// rivals reports whether two claims, which may be nil, are for the same job.
-func (c *claim) rivals(other *claim) bool { return c != nil && other != nil && c.Job == other.Job }
-
-// yieldsTo reports whether the other claim takes precedence. The larger cluster wins, so that a stray copy
-// never stops a healthy one. After that, the leader with more steps wins, and then the first ID.
+// yieldsTo reports whether the other claim takes precedence. The leader with more steps wins, so that none
+// is lost. After that, the larger cluster wins, and then the first ID.
 func (c *claim) yieldsTo(other *claim) bool {
 	order := cmp.Or(
-		cmp.Compare(c.Voters, other.Voters),
 		cmp.Compare(c.Step, other.Step),
+		cmp.Compare(c.Voters, other.Voters),
 		cmp.Compare(other.Replica, c.Replica))
 	return order < 0
 }
@@ -60,7 +57,7 @@ func (c *claim) yieldsTo(other *claim) bool {
 // settleClaims stops this replica if it yields to the leader of another cluster. Both ends of a handshake
 // compare the same two claims, so exactly one of them stops.
 func (n *Node) settleClaims(own, other *claim) {
-	if !own.rivals(other) || !own.yieldsTo(other) {
+	if own == nil || other == nil || own.Job != other.Job || !own.yieldsTo(other) {
 		return
 	}
 	n.fail(fmt.Errorf("%w, as after a directory was copied or two replicas were recovered: this one is %v, and "+

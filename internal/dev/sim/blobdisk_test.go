@@ -15,7 +15,7 @@ import (
 // renamed.
 type blobDisk struct {
 	*mount
-	delay func() // If not nil, it is called before a file is synced.
+	delay func() // If not nil, it is called before each write.
 }
 
 // List implements coordinator.Storage.Blobs.
@@ -93,6 +93,9 @@ type blobFile struct {
 }
 
 func (w *blobFile) Write(b []byte) (int, error) {
+	if w.delay != nil {
+		w.delay()
+	}
 	w.data = append(w.data, b...)
 	return len(b), nil
 }
@@ -103,9 +106,6 @@ func (w *blobFile) Sync() error {
 	took := between(w.rand, 50*time.Microsecond, 3*time.Millisecond)
 	w.disk.mu.Unlock()
 	time.Sleep(took)
-	if w.delay != nil {
-		w.delay()
-	}
 	return w.update(func(d *disk) error { d.files[w.name] = bytes.Clone(w.data); return nil })
 }
 

@@ -17,8 +17,8 @@ func recoverCommand() *cli.Command {
 			"command, and start the others with empty state directories; the leader adds them.")
 	cmd.Short = "Recover from a permanent loss of quorum"
 	cmd.Notes = "If the other replicas are only temporarily down, restart them instead. After recovery, a replica " +
-		"that returns with its old log is rejected. If the replica has not received the latest trainer state, nothing " +
-		"is changed."
+		"that returns with its old log is rejected. If the replica has not received the latest trainer state, " +
+		"nothing is changed."
 	cmd.Examples = []cli.Example{{Command: "dpt coord recover --state-dir runs/record/state"}}
 	g := cmd.Group("Replica")
 	g.String(&dir, "state-dir", "recover the raft log in `DIR`, usually OUT/state", cli.NotEmpty).
