@@ -251,7 +251,12 @@ func (t *causal) unseenPromptEnd(history Conversation, reply Message) string {
 }
 
 func (t *causal) Digest() [32]byte {
-	format, _ := json.Marshal(t.chat.ChatFormat) // Its values have been checked.
+	// A run resumes only with the digest that it has recorded, so the encoding keeps a former field.
+	type recordedFormat struct {
+		ChatFormat
+		AppendsReply bool
+	}
+	format, _ := json.Marshal(recordedFormat{ChatFormat: t.chat.ChatFormat}) // Its values have been checked.
 	return sha256.Sum256(fmt.Appendf(nil, "%x %v %q %s", VocabularyDigest(t), t.leading, t.named, format))
 }
 

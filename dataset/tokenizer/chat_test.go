@@ -1,6 +1,7 @@
 package tokenizer
 
 import (
+	"encoding/hex"
 	"os"
 	"slices"
 	"strings"
@@ -462,4 +463,10 @@ func FuzzConversation(f *testing.F) {
 		special := slices.DeleteFunc(got, func(id int32) bool { return !tok.(*causal).silent[id] })
 		assert.Equalf(t, []int32{1, tok.EOSID()}, special, "%+q and %+q within %d", a, b, limit)
 	})
+}
+
+// Runs record the digest, and would not resume after it had changed. The value is that of version 0.10.
+func TestChatDigestIsThatOfThePreviousRelease(t *testing.T) {
+	digest := mustOpenChat(t, turns).Digest()
+	assert.Equal(t, "c6062d70498069d2", hex.EncodeToString(digest[:8]))
 }
