@@ -36,12 +36,13 @@ func (f *sweeper) keepRecordedSettings(runs []*run) (distinct []*run, _ error) {
 		return nil, err
 	}
 
+	if changed := matchTrainedRuns(runs, trained); changed {
+		f.jobLogger.Warn("runs that an earlier version has begun keep their recorded settings; use another " +
+			"--out for the current defaults")
+	}
+
 	seen := map[string]bool{}
 	for _, r := range runs {
-		if changed := r.takeRecordedSettings(trained); changed {
-			f.jobLogger.Warn("runs that an earlier version has begun keep their recorded settings; use another " +
-				"--out for the current defaults")
-		}
 		r.dir = filepath.Join(f.out, sweep.RunsDir, r.name)
 		if !seen[r.name] { // Other flags may resolve to the recorded settings.
 			seen[r.name] = true
@@ -49,6 +50,30 @@ func (f *sweeper) keepRecordedSettings(runs []*run) (distinct []*run, _ error) {
 		}
 	}
 	return distinct, nil
+}
+
+// matchTrainedRuns lets the runs take recorded settings, and reports whether that has changed any of them.
+//
+// A match by name precedes one by flags. For example, a user may add per-layer-dpt to a sweep in which dpt
+// had that meaning. The old runs then belong to per-layer-dpt, and dpt must train the paper's method.
+func matchTrainedRuns(runs []*run, trained []trainedRun) (changed bool) {
+	unmatched := slices.Clone(runs)
+	var unclaimed []trainedRun
+	for _, other := range trained {
+		index := slices.IndexFunc(unmatched, func(r *run) bool { return r.name == other.name })
+		if index < 0 {
+			unclaimed = append(unclaimed, other)
+		} else {
+			unmatched = slices.Delete(unmatched, index, index+1)
+		}
+	}
+
+	for _, r := range unmatched {
+		if r.takeRecordedSettings(unclaimed) {
+			changed = true
+		}
+	}
+	return changed
 }
 
 // takeRecordedSettings gives r the settings of a trained run that had its flags, apart from the seed. If
