@@ -44,6 +44,7 @@ func (o *options) monitor(
 
 	if lines, ok := display.(*progress.Lines); ok {
 		lines.Previous, _ = outputs.ReadJob(cfg.Out) // The coordinator reports an error.
+		lines.LogHistory = true
 	}
 
 	// The join command follows the description of the job.

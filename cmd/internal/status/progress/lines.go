@@ -26,6 +26,9 @@ type Lines struct {
 	LogWaits bool
 	// Previous is the job as an earlier process left it, or nil. Its evaluations are not logged again.
 	Previous *coordpb.Job
+	// LogHistory logs all other evaluations of the first update, instead of only the latest. A fast job
+	// has several before that update arrives, and its coordinator's log must not omit them.
+	LogHistory bool
 
 	state
 	lastLogged time.Time
@@ -46,7 +49,7 @@ func (l *Lines) Show(u *coordpb.JobUpdate) {
 		if l.loggedBefore(e) {
 			continue
 		}
-		if first && i < len(u.Evaluations)-1 {
+		if first && !l.LogHistory && i < len(u.Evaluations)-1 {
 			continue // The first update carries the whole history, of which only the latest is logged.
 		}
 		l.Logger.Info("evaluation", l.stepAttr(e.Step), "split", e.Split, "loss", round(e.Loss, 4),

@@ -36,3 +36,15 @@ func TestPreviousEvaluationsAreNotLogged(t *testing.T) {
 		assert.Equalf(t, want, strings.Count(log.String(), "msg=evaluation"), "job %s", id)
 	}
 }
+
+func TestCoordinatorLogsTheEvaluationsBeforeItsFirstUpdate(t *testing.T) {
+	var log strings.Builder
+	lines := &Lines{Logger: slog.New(slog.NewTextHandler(&log, nil)), LogHistory: true}
+	lines.Previous = &coordpb.Job{Id: "a", Evaluations: []*coordpb.JobEvaluation{{Step: 1}}}
+
+	j := &coordpb.Job{Id: "a", Status: "running", Step: 3, TotalSteps: 60, Spec: []byte(`{"steps":60}`)}
+	lines.Show(&coordpb.JobUpdate{Job: j, Evaluations: []*coordpb.JobEvaluation{{Step: 1}, {Step: 2}, {Step: 3}}})
+	assert.NotContains(t, log.String(), "evaluation step=1")
+	assert.Contains(t, log.String(), "evaluation step=2")
+	assert.Contains(t, log.String(), "evaluation step=3")
+}
