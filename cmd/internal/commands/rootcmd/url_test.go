@@ -14,6 +14,7 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/commands/cmdtest"
+	"github.com/dptune/dpt/cmd/internal/flags/security"
 )
 
 const refusalOfURL = "found a URL, want a local path"
@@ -79,4 +80,13 @@ func TestValuesThatOnlyResembleAURLAreAccepted(t *testing.T) {
 	} {
 		assert.NoError(t, flags.Set(c.flag, c.value), c.value)
 	}
+}
+
+func TestCAIsNotCreatedAtAURL(t *testing.T) {
+	t.Chdir(t.TempDir())
+	t.Setenv("DPT_TLS_DIR", "s3://bucket/tls")
+
+	_, err := security.OpenAuthority(nil)
+	assert.ErrorContains(t, err, refusalOfURL)
+	assert.NoDirExists(t, "s3:")
 }

@@ -19,6 +19,9 @@ import (
 // tlsDir returns the directory of this user's CA.
 func tlsDir() (string, error) {
 	if dir := os.Getenv("DPT_TLS_DIR"); dir != "" {
+		if err := cli.NotURL(dir); err != nil {
+			return "", fmt.Errorf("DPT_TLS_DIR=%s: %w", dir, err)
+		}
 		return dir, fsutil.MakeOwnDir(dir)
 	}
 	return userdir.Choose("tls", configuredTLSDir)
