@@ -36,18 +36,26 @@ func (p *process) keepsRun(m *fsm.Machine) bool {
 }
 
 // repeatsJobFlags reports whether the run in the output directory was started with this start's job flags.
+// With Config.Overwrite, another length asks for a new job.
 func (p *process) repeatsJobFlags() bool {
-	return p.previous != nil && slices.Contains(p.cfg.EquivalentCommands, p.previous.CommandDigest)
+	return p.cfg.Command.repeats(p.previous, !p.cfg.Overwrite)
 }
 
 // recordedSettings returns the settings with which the run in the output directory continues. It returns
-// false if this start does not repeat that run's command, or has resolved the same settings anyway.
+// resolved and false if this start does not repeat that run's command, or has resolved the same settings.
 func (p *process) recordedSettings(resolved job.Settings) (_ job.Settings, differ bool) {
 	if !p.repeatsJobFlags() || p.previous.Request == nil || p.previous.Request.CheckFormat() != nil {
-		return job.Settings{}, false
+		return resolved, false
 	}
 
 	recorded := p.previous.Request.WithFilesOf(resolved)
+	if p.cfg.Command["model"] != "" {
+		recorded.Model = resolved.Model
+	}
+	if p.cfg.Command.choosesLength() {
+		recorded = recorded.WithLengthOf(resolved)
+	}
+
 	recordedJSON, _ := json.Marshal(recorded) // Valid settings can be encoded.
 	resolvedJSON, _ := json.Marshal(resolved)
 	return recorded, !slices.Equal(recordedJSON, resolvedJSON)
@@ -65,6 +73,9 @@ func (p *process) readRecorded(ctx context.Context, view logView, s job.Settings
 		return nil, err
 	}
 
+	if !p.cfg.Overwrite && job.CheckResume(stored, loaded.job.Spec) == nil {
+		return loaded, nil // The job may have another length, which [decide] accepts or refuses.
+	}
 	diff, err := job.DiffSpec(stored, loaded.job.Spec)
 	if err != nil {
 		return nil, err
@@ -72,7 +83,5 @@ func (p *process) readRecorded(ctx context.Context, view logView, s job.Settings
 	if diff != "" {
 		return nil, fmt.Errorf("%w: %s", errFilesChanged, diff)
 	}
-
-	p.cfg.Logger.Info("the run keeps its recorded settings, although a new run would have other defaults")
 	return loaded, nil
 }

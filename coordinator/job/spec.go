@@ -203,7 +203,7 @@ func DiffSpec(stored []byte, want Spec) (string, error) {
 			}
 
 			at := len(diffs)
-			if name == "method" { // Many other differences follow from this one.
+			if name == "method" || name == "prompt_layers" { // Many other differences follow from these.
 				at = 0
 			}
 			diffs = slices.Insert(diffs, at, fmt.Sprintf("%s is %v, want %v", name, haveValue, wantValue))

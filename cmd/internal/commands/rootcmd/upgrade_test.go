@@ -84,6 +84,38 @@ func TestOverwriteKeepsARunOfThePreviousRelease(t *testing.T) {
 	assert.Equal(t, id, readRun(t, "train").JobID, "the run has started over")
 }
 
+func TestOverwriteKeepsARunOfThePreviousReleaseWhoseFilesHaveMoved(t *testing.T) {
+	testutil.Extended(t)
+	enterPreviousRelease(t)
+	id := readRun(t, "train").JobID
+	require.NoError(t, os.Mkdir("scratch", 0o777))
+	for _, name := range []string{"model", "train.csv", "val.csv"} {
+		require.NoError(t, os.Rename(name, filepath.Join("scratch", name)))
+	}
+
+	moved := strings.Fields("--model scratch/model --data scratch/train.csv --val-data scratch/val.csv")
+	command := recordedCommand(t, "train", "--out", "train", "--overwrite")
+	cmdtest.MustRun(t, nil, slices.Concat([]string{"train"}, command, moved)...)
+	assertUndisturbed(t, "train", "train")
+	assert.Equal(t, id, readRun(t, "train").JobID, "the run has started over")
+	assert.Equal(t, "scratch/model", readRun(t, "train").Flags["model"], "the next move would not be recognized")
+}
+
+func TestCommandExtendsARunOfThePreviousRelease(t *testing.T) {
+	testutil.Extended(t)
+	enterPreviousRelease(t)
+	before := readRun(t, "train")
+	command := slices.Concat([]string{"train"}, recordedCommand(t, "train", "--out", "train", "--steps", "42"))
+
+	_, _, errs := cmdtest.RunExact(t, nil, command...)
+	assert.Contains(t, errs, "pass --resume to change the length")
+
+	cmdtest.MustRun(t, nil, append(command, "--resume")...)
+	after := readRun(t, "train")
+	assert.EqualValues(t, 42, after.Settings.Steps)
+	assert.Equal(t, before.Settings.PromptLayers, after.Settings.PromptLayers)
+}
+
 func TestCommandOfThePreviousReleaseIsRepeated(t *testing.T) {
 	testutil.Extended(t)
 	enterPreviousRelease(t)
@@ -127,6 +159,7 @@ func TestJobThatStartsOverHasTheCurrentDefaults(t *testing.T) {
 	cmdtest.MustRun(t, nil, slices.Concat(command, []string{"train", "--overwrite"})...)
 	cmdtest.MustRun(t, nil, slices.Concat(command, []string{"new"})...)
 	assert.Equal(t, readRun(t, "new").StateDigest, readRun(t, "train").StateDigest)
+	assert.Equal(t, readRun(t, "new").Settings, readRun(t, "train").Settings)
 }
 
 func TestSweepOfThePreviousReleaseResumes(t *testing.T) {
@@ -231,4 +264,13 @@ func TestResumeARunOfTheGoAPI(t *testing.T) {
 	resumed, err := outputs.ReadJobFile(cfg.Out)
 	require.NoError(t, err)
 	assert.EqualValues(t, 2, resumed.Step)
+}
+
+func TestRefusalOfARunOfThePreviousReleaseNamesItsPromptLayers(t *testing.T) {
+	testutil.Extended(t)
+	enterPreviousRelease(t)
+
+	command := slices.Concat([]string{"train"}, recordedCommand(t, "train", "--out", "train", "--seed", "1"))
+	_, _, errs := cmdtest.RunExact(t, nil, command...)
+	assert.Contains(t, errs, "holds another job: prompt_layers is all")
 }
