@@ -167,7 +167,7 @@ func (s Settings) Validate() error {
 		setting.Require(s.Optimizer != optim.Muon || s.HasFactors(),
 			"optimizer", s.Optimizer, "it omitted, because only the methods dpt and lora have low-rank factors"),
 		setting.Require(!s.RoundsGradients || s.CanRoundGradients(),
-			"exact-gradients", false, "it omitted, because only per-layer prompts and LoRA can be rounded"),
+			"exact-gradients", false, "it omitted, because only per-layer-dpt and lora can be rounded"),
 		setting.Require(s.Epochs >= 1, "epochs", s.Epochs, "at least 1"),
 		setting.Require(s.Steps >= 0, "steps", s.Steps, "at least 0"),
 		setting.Between("batch-size", s.BatchSize, 1, 1<<16),
