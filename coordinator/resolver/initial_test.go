@@ -51,7 +51,9 @@ func TestClippingNormComesFromTheInitialAdapter(t *testing.T) {
 		initial := &job.SavedAdapter{Path: "run", Optimizer: &c.saved}
 		initial.Method = "dpt"
 		initial.Bottleneck = 2
-		request := resolver.Request{Init: initial.Path, Optimizer: "adamw", Task: "pairs", Recipe: resolver.Standard}
+		request := resolver.Request{
+			Init: initial.Path, Method: "dpt", Optimizer: "adamw", Task: "pairs", Recipe: resolver.Standard,
+		}
 
 		s, err := resolver.Resolve(request, resolver.Inputs{Family: job.EncoderDecoder, Dim: 64, Initial: initial})
 		require.NoError(t, err, name)

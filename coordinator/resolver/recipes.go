@@ -89,11 +89,12 @@ func (r *resolver) isShortDPT() bool {
 	return newDPT && r.methodForEncoder().value == prompt.DPT
 }
 
-// isInputDPTOnOwnData reports whether the standard recipe trains the paper's method on a T5 that
-// answers a task outside SuperGLUE in text.
+// isInputDPTOnOwnData reports whether the user asks the standard recipe for the paper's method, on a T5
+// that answers a task outside SuperGLUE in text. A job that names neither a method nor its layers is
+// excluded, so that its result is the same as in earlier versions.
 func (r *resolver) isInputDPTOnOwnData() bool {
-	layers := r.requestedPromptLayers()
-	inputDPT := r.isLowRankPrompt() && layers.applies() && !isPerLayer(layers.value)
+	named := r.request.Method != "" || r.request.PromptLayers != ""
+	inputDPT := named && r.isLowRankPrompt() && !isPerLayer(r.requestedPromptLayers().value)
 	generatingT5 := r.Family == job.EncoderDecoder && r.Head == job.HeadLM
 	return r.Recipe == Standard && inputDPT && generatingT5 && !r.isSuperGLUE()
 }

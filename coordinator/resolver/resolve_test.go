@@ -86,13 +86,14 @@ func TestRoundingFollowsTheMethod(t *testing.T) {
 	}
 }
 
-func TestRefusesToRoundAnInputPrompt(t *testing.T) {
-	request := resolver.Request{ExactGradients: new(false)}
-	_, err := resolver.Resolve(request, resolver.Inputs{Family: job.EncoderDecoder})
+// In 0.10, this request trained per-layer prompts. A refusal would keep such a run from resuming.
+func TestInputPromptIsNeverRounded(t *testing.T) {
+	request := resolver.Request{Method: "dpt", ExactGradients: new(false)}
+	resolved, err := resolver.Resolve(request, resolver.Inputs{Family: job.EncoderDecoder})
+	require.NoError(t, err)
 
-	var refusal *job.SettingError
-	require.ErrorAs(t, err, &refusal)
-	assert.Equal(t, "exact-gradients", refusal.Name)
+	assert.False(t, resolved.RoundsGradients)
+	assert.Contains(t, resolved.Unused(), "exact-gradients")
 }
 
 // TestChoicesAlwaysWin includes the choices whose value is zero or false.
@@ -265,7 +266,8 @@ func TestGenerationRecipe(t *testing.T) {
 		{t5, resolver.Request{Optimizer: "adamw"}, resolved{"all", "adamw", 0.3, ""}},
 		{t5, resolver.Request{Method: "dpt"}, resolved{"input", "adamw", 3, "vocabulary"}},
 		{t5, resolver.Request{Method: "dpt", Optimizer: "muon"}, resolved{"input", "muon", 10, "vocabulary"}},
-		{t5, resolver.Request{InitText: "text"}, resolved{"input", "adamw", 3, ""}},
+		{t5, resolver.Request{Method: "dpt", InitText: "text"}, resolved{"input", "adamw", 3, ""}},
+		{t5, resolver.Request{InitText: "text"}, resolved{"input", "muon", 10, ""}},
 		{t5, resolver.Request{Method: "pt"}, resolved{"", "adamw", 30, "vocabulary"}},
 		{t5, resolver.Request{Method: "respt"}, resolved{"", "adamw", 1, "vocabulary"}},
 		{t5, resolver.Request{Task: "cb"}, resolved{"input", "adamw", 0.3, "vocabulary"}},
@@ -296,6 +298,8 @@ func TestOnlyInputDPTOnANewTaskClipsTightly(t *testing.T) {
 	}{
 		"own data":           {t5, request{Task: "pairs", Method: "dpt"}, 0.01},
 		"Muon":               {t5, request{Task: "pairs", Method: "dpt", Optimizer: "muon"}, 1},
+		"named layers":       {t5, request{Task: "pairs", PromptLayers: "input"}, 0.01},
+		"only a text":        {t5, request{Task: "pairs", InitText: "Answer", Optimizer: "adamw"}, 1},
 		"per-layer DPT":      {t5, request{Task: "pairs", Optimizer: "adamw"}, 1},
 		"prompt tuning":      {t5, request{Task: "pairs", Method: "pt"}, 1},
 		"SuperGLUE":          {t5, request{Task: "cb", Method: "dpt"}, 1},

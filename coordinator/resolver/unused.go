@@ -62,11 +62,19 @@ func (r *Resolved) ineffective() map[string]string {
 		reasons["prompt-length"] = "method " + r.Method + " has no prompt; omit the flag"
 		reasons["init-std"] = reasons["prompt-length"]
 	}
+	if r.asksForRounding() && !r.RoundsGradients {
+		reasons["exact-gradients"] = "only the methods per-layer-dpt and lora can round their gradients; omit the flag"
+	}
 	if r.Steps > 0 {
 		reasons["epochs"] = "--steps overrides it; pass only one of them"
 	}
 
 	return reasons
+}
+
+// asksForRounding reports whether the user turned off exact gradients.
+func (r *Resolved) asksForRounding() bool {
+	return slices.Contains(r.Origins, Origin{Name: "exact-gradients", Value: "false", Source: FromUser})
 }
 
 // copiesInitialPrompt reports whether the job has the parameterization of its initial adapter. Only
