@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"log/slog"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -16,6 +17,10 @@ import (
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/fsm"
 	"github.com/dptune/dpt/coordinator/internal/fsm/fsmpb"
+	"github.com/dptune/dpt/coordinator/internal/replica"
+	"github.com/dptune/dpt/coordinator/internal/replicatest"
+	"github.com/dptune/dpt/coordinator/internal/statuscache"
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // slowWatcher delays each update.
@@ -32,6 +37,24 @@ func (w slowWatcher) Send(*coordpb.JobUpdate) error {
 	case <-w.ctx.Done():
 		return w.ctx.Err()
 	}
+}
+
+func (w slowWatcher) Context() context.Context { return w.ctx }
+
+// A refused watcher retries after a pause, in which a short job can start and end.
+func TestWatcherWaitsForASingleReplicasElection(t *testing.T) {
+	testutil.Watchdog(t)
+	node, err := replica.Open(t.TempDir(), replica.Storage{}, nil, 0, slog.New(slog.DiscardHandler))
+	require.NoError(t, err)
+	defer node.Stop()
+
+	srv := &Server{node: node, opts: Options{Status: &statuscache.Cache{}}, stopping: make(chan struct{})}
+	watched := make(chan error)
+	go func() { watched <- srv.Watch(&coordpb.WatchJob{}, slowWatcher{ctx: t.Context()}) }()
+
+	replicatest.AwaitLeadership(t, node)
+	close(srv.stopping)
+	assert.ErrorContains(t, <-watched, "shutting down")
 }
 
 func TestStalledWatcherIsDisconnected(t *testing.T) {
