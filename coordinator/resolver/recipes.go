@@ -177,7 +177,7 @@ func (r *resolver) defaultLearningRate() candidate[float64] {
 	case muon:
 		return because(10.0, "DPT at the input with Muon")
 	case r.isInputDPTOnOwnData():
-		return because(3.0, fromInputDPTOnOwnData)
+		return because(2.0, fromInputDPTOnOwnData)
 	}
 
 	return because(0.3, "the paper's rate for prompts")

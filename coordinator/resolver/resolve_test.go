@@ -264,9 +264,9 @@ func TestGenerationRecipe(t *testing.T) {
 	}{
 		{t5, resolver.Request{}, resolved{"all", "muon", 0.3, ""}},
 		{t5, resolver.Request{Optimizer: "adamw"}, resolved{"all", "adamw", 0.3, ""}},
-		{t5, resolver.Request{Method: "dpt"}, resolved{"input", "adamw", 3, "vocabulary"}},
+		{t5, resolver.Request{Method: "dpt"}, resolved{"input", "adamw", 2, "vocabulary"}},
 		{t5, resolver.Request{Method: "dpt", Optimizer: "muon"}, resolved{"input", "muon", 10, "vocabulary"}},
-		{t5, resolver.Request{Method: "dpt", InitText: "text"}, resolved{"input", "adamw", 3, ""}},
+		{t5, resolver.Request{Method: "dpt", InitText: "text"}, resolved{"input", "adamw", 2, ""}},
 		{t5, resolver.Request{InitText: "text"}, resolved{"input", "muon", 10, ""}},
 		{t5, resolver.Request{Method: "pt"}, resolved{"", "adamw", 30, "vocabulary"}},
 		{t5, resolver.Request{Method: "respt"}, resolved{"", "adamw", 1, "vocabulary"}},

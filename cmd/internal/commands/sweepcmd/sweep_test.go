@@ -77,8 +77,8 @@ func TestAxesApplyToTheMethodsThatHaveThem(t *testing.T) {
 		"--methods pt,lora --lrs 1,pt=2,pt=3":           "pt c20 lr2, pt c20 lr3, lora lr1",
 		"--methods pt,lora --vary lora-rank=1,2":        "pt c20 lr0.3, lora lr0.003, lora lr0.003",
 		`--method lora --vary target-modules="q,v",o`:   "lora lr0.003, lora lr0.003",
-		generation + "--methods dpt,pt":                 "dpt c20 b8 lr3, pt c32 lr30",
-		generation + "--preset short --method dpt":      "dpt c6 b2 lr3, dpt c10 b2 lr3",
+		generation + "--methods dpt,pt":                 "dpt c20 b8 lr2, pt c32 lr30",
+		generation + "--preset short --method dpt":      "dpt c6 b2 lr2, dpt c10 b2 lr2",
 
 		generation + "--methods dpt,per-layer-dpt --lrs 1,per-layer-dpt=2": "dpt c20 b8 lr1, per-layer-dpt c32 b16 lr2",
 		generation + "--preset short --methods per-layer-dpt,respt --prompt-lengths 6": "per-layer-dpt c6 b2 lr0.3, " +
