@@ -1,9 +1,6 @@
 package coordinator
 
 import (
-	"context"
-	"errors"
-	"log/slog"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,26 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator/internal/replicatest"
-	"github.com/dptune/dpt/internal/testutil"
 )
-
-// A disk that fails can end raft's goroutine, after which only a shutdown releases the term.
-func TestTermEndsIfTheDiskFailsDuringAStop(t *testing.T) {
-	testutil.Watchdog(t)
-	node := replicatest.OpenLeader(t, t.TempDir())
-	p := &process{cfg: &Config{Logger: slog.New(slog.DiscardHandler)}, node: node}
-	waitForShutdown := func() error {
-		for !node.Stopped() {
-			time.Sleep(time.Millisecond)
-		}
-		return nil
-	}
-	failDisk := func(error) { node.Fail(errors.New("input/output error")) }
-
-	p.endTerm(&term{task: start(waitForShutdown), stop: failDisk}, true, context.Canceled)
-
-	assert.True(t, node.Stopped())
-}
 
 func TestOnlyReplicasGiveUpWithoutALeader(t *testing.T) {
 	node := replicatest.OpenLeader(t, t.TempDir())

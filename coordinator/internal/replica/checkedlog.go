@@ -48,6 +48,8 @@ type checkedLog struct {
 	running atomic.Bool // running is set once raft has started.
 	// calledByRaft is set once raft's goroutines may be the callers.
 	calledByRaft atomic.Bool
+	// halted is called before halt ends a goroutine, so calledByRaft requires it. It must not block.
+	halted func()
 	// truncated, if not nil, is called after the entries from an index on have been removed.
 	truncated func(from uint64)
 	// leadsOthers reports whether this replica leads and has peers. It is valid once running is set.
@@ -82,6 +84,7 @@ func (l *checkedLog) setBroken(err error) {
 func (l *checkedLog) halt(err error) error {
 	l.setBroken(err)
 	if l.calledByRaft.Load() {
+		l.halted()
 		runtime.Goexit()
 	}
 	return err
