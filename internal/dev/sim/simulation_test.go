@@ -83,11 +83,12 @@ func TestRareSeeds(t *testing.T) {
 	testutil.Extended(t)
 	runner := newChildRunner(t, "")
 	for _, seed := range []uint64{
-		1479,  // All processes are suspended while a watcher is returning.
-		1746,  // The Hello of a stopped worker arrives after that of its successor.
-		5304,  // A new replica replays a configuration in which it is the only voter.
-		7174,  // A leader whose entries do not arrive stops while it waits for a barrier.
-		12771, // The disk fails between the commit of an entry and its application.
+		1479,    // All processes are suspended while a watcher is returning.
+		1746,    // The Hello of a stopped worker arrives after that of its successor.
+		5304,    // A new replica replays a configuration in which it is the only voter.
+		7174,    // A leader whose entries do not arrive stops while it waits for a barrier.
+		12771,   // The disk fails between the commit of an entry and its application.
+		4001379, // The disk fails during a stop, while the start of the job waits for a barrier.
 	} {
 		runner.runSeeds(t, seed, 1, func(o outcome) bool {
 			assert.Emptyf(t, o.Violations, "seed %d:\n%s", seed, strings.Join(o.Trace, "\n"))
