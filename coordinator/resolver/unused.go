@@ -63,7 +63,7 @@ func (r *Resolved) ineffective() map[string]string {
 		reasons["init-std"] = reasons["prompt-length"]
 	}
 	if r.asksForRounding() && !r.RoundsGradients {
-		reasons["exact-gradients"] = "only the methods per-layer-dpt and lora can round their gradients; omit the flag"
+		reasons["exact-gradients"] = "only the methods per-layer-dpt and lora can round their gradients"
 	}
 	if r.Steps > 0 {
 		reasons["epochs"] = "--steps overrides it; pass only one of them"

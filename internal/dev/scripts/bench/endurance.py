@@ -293,7 +293,7 @@ def write_conclusion(steps, samples, kills, longest_pause):
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("superglue", type=pathlib.Path, help="read a sample of ReCoRD from this directory")
-    parser.add_argument("--steps", type=int, default=100_000, help="train for this many steps")
+    parser.add_argument("--steps", type=int, default=250_000, help="train for this many steps")
     parser.add_argument("--queries", type=int, nargs=2, default=[100_730, 10_000], metavar=("TRAIN", "VAL"),
                         help="generate splits of these sizes")
     args = parser.parse_args()
