@@ -12,10 +12,17 @@ import (
 )
 
 // Recover converts the state directory of a stopped replica to that of a coordinator without
-// peers, after the permanent loss of a majority. If the replica has not received a trainer state that
-// its log names, Recover changes nothing and returns an [ErrStateMissing].
+// peers, after the permanent loss of a majority. If the replica has not received the job, or a trainer
+// state that its log names, Recover changes nothing and returns an [ErrStateMissing].
 func Recover(dir string, storage Storage, logger *slog.Logger) (replica.Recovered, error) {
-	check := func(m *fsm.Machine) error { return checkBlobs(m, dir, storage) }
+	check := func(m *fsm.Machine) error {
+		// Such a replica would start a new job, and the user would then empty the directories that have the old one.
+		if m.JobID() == "" {
+			return fmt.Errorf("%w, so nothing was changed: this replica has not received the job; recover another "+
+				"replica, or if none has the job, start over with empty state directories", ErrStateMissing)
+		}
+		return checkBlobs(m, dir, storage)
+	}
 	return replica.Recover(dir, storage.RaftStorage, check, logger)
 }
 

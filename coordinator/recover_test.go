@@ -27,6 +27,17 @@ func readFiles(t *testing.T, dir string) map[string]string {
 	return files
 }
 
+func TestRecoverNeedsTheJob(t *testing.T) {
+	dir := t.TempDir()
+	require.NoError(t, replicatest.OpenLeader(t, dir).Stop())
+	before := readFiles(t, dir)
+
+	_, err := Recover(dir, Storage{}, slog.New(slog.DiscardHandler))
+
+	assert.ErrorIs(t, err, ErrStateMissing)
+	assert.Equal(t, before, readFiles(t, dir))
+}
+
 func TestRecoverNeedsTheTrainerState(t *testing.T) {
 	dir := t.TempDir()
 	commit := replicatest.Steps(1, 1, 100)[0]

@@ -31,14 +31,8 @@ func recoverCommand() *cli.Command {
 			return err
 		}
 
-		position := "before any job"
-		if r.JobID != "" {
-			position = fmt.Sprintf("at committed step %d of %d", r.Step, r.Total)
-		}
-
-		_, err = fmt.Fprintf(std.Out, "Recovered replica %s as a single-replica cluster, %s. Any later "+
-			"steps are lost.\n",
-			r.Replica, position)
+		_, err = fmt.Fprintf(std.Out, "Recovered replica %s as a single-replica cluster, at committed step %d of %d. "+
+			"Any later steps are lost.\n", r.Replica, r.Step, r.Total)
 		return err
 	}
 
