@@ -3,8 +3,8 @@
     python peer.py ../../../../bin/dpt SUPERGLUE_DIR
     python peer.py ../../../../bin/dpt SUPERGLUE_DIR --best-dtype
 
-Run it on an idle machine, and --best-dtype on one with AMX. docs/results/speed.md describes
-the method.
+Run it on an idle machine, and --best-dtype on one with bfloat16 instructions. docs/results/speed.md
+describes the method.
 """
 
 import argparse

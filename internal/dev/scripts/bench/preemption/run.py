@@ -177,7 +177,7 @@ def main():
     parser.add_argument("cells", nargs="*", default=PUBLISHED, metavar="SYSTEMS:SCENARIOS",
                         help=f"measure these comma-separated lists (default: {' '.join(PUBLISHED)})")
     parser.add_argument("--runs", type=int, default=3, help="measure each cell until it has this many runs")
-    parser.add_argument("--steps", type=int, default=30, help="train for this many steps")
+    parser.add_argument("--steps", type=int, default=20, help="train for this many steps")
     parser.add_argument("--model", default="google-t5/t5-base", help="load this T5 in each worker")
     parser.add_argument("--out", type=pathlib.Path, default=RESULTS, help="append the runs to this file")
     args = parser.parse_args()
