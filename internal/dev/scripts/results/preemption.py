@@ -13,7 +13,7 @@ FAULTS = {
     "replace": "A worker is killed and replaced",
     "kill": "A worker is killed",
     "stop": "A worker hangs",
-    "coordinator": "The coordinator is killed",
+    "coordinator": "The coordinator is down for 5 s",
     "wipe": "The coordinator also loses its disk",
     "all": "Everything is killed",
 }
@@ -74,9 +74,10 @@ def main():
     sections.write("preemption-setup", "\n\n".join(sorted({describe(run["setup"]) for run in runs})))
 
     systems = "dpt", "torchft", "torchrun"
-    sections.write_table("preemption-summary", ["Median seconds lost", *(SYSTEMS[system] for system in systems)], [
-        [FAULTS[fault], *(median_loss(cells[system, fault]) for system in systems)]
-        for fault in ("replace", "stop", "coordinator")])
+    summary = [[FAULTS[fault], *(median_loss(cells[system, fault]) for system in systems)]
+               for fault in ("replace", "stop", "coordinator")]
+    summary[-1][1] += f", or {median_loss(cells['dpt-single', 'coordinator'])} with only one"
+    sections.write_table("preemption-summary", ["Median seconds lost", *(SYSTEMS[s] for s in systems)], summary)
 
 
 if __name__ == "__main__":
