@@ -83,7 +83,9 @@ func writeSpec(c net.Conn, spec []byte) error {
 	return err
 }
 
-// specDeadline allows for a slow link, because a spec grows with the job's labels.
+// minSpecRate is in bytes per second. It allows for a slow link, because a spec grows with the job's labels.
+const minSpecRate = 4 << 10
+
 func specDeadline(size int) time.Time {
-	return time.Now().Add(ExchangeTimeout + time.Duration(size)*time.Second/minDrainRate)
+	return time.Now().Add(ExchangeTimeout + time.Duration(size)*time.Second/minSpecRate)
 }
