@@ -94,7 +94,6 @@ func (c *cache) Next(batch []*nn.Sequence) engine.Tensor {
 	c.project(batch)
 
 	var ids, rows []int32
-	var memory, projected []engine.Span
 	var prefixes []*adapter.Prefix
 	spec := engine.SegmentSpec{Causal: true}
 	for _, q := range batch {
@@ -110,23 +109,12 @@ func (c *cache) Next(batch []*nn.Sequence) engine.Tensor {
 			spec.KV = append(spec.KV, self)
 			spec.Offset = append(spec.Offset, q.Position)
 			prefixes = append(prefixes, q.Query.Adapter.Prefix)
-
-			if absorbs(q) {
-				memory = append(memory, q.SourceRows)
-			} else {
-				projected = append(projected, crossRows(q))
-			}
 		}
 	}
 
 	newRows := c.Batch.Index(rows)
 	self := c.Segments(spec, prefixes)
-	cross := c.host.crossInput(c.enc, spec.Q[:len(memory)], memory, nil, len(memory))
-	if projected != nil {
-		rest := engine.SegmentSpec{Q: spec.Q[:len(projected)], KV: projected}
-		cross.restSegments = c.Segments(rest, prefixes[len(memory):])
-	}
-
+	cross := c.decodingInput(absorbing, others)
 	x := c.embedTokens(ids)
 	for i := range c.decoder {
 		c.Poll()
@@ -137,6 +125,39 @@ func (c *cache) Next(batch []*nn.Sequence) engine.Tensor {
 		x, _ = c.FeedForwardForward(ws, &layer.ff, x)
 	}
 	return c.finalNorm(x, false).Y
+}
+
+// decodingInput returns the cross-attention input of a step. The beams of a sequence are one segment, so that
+// its keys and values are read only once.
+func (c *cache) decodingInput(absorbing, projected []*nn.Sequence) crossInput {
+	var memory []engine.Span
+	for _, q := range absorbing {
+		memory = append(memory, q.SourceRows)
+	}
+	in := c.host.crossInput(c.enc, beamRows(absorbing), memory, nil, len(memory))
+	if len(projected) == 0 {
+		return in
+	}
+
+	rest := engine.SegmentSpec{Q: beamRows(projected)}
+	var prefixes []*adapter.Prefix
+	for _, q := range projected {
+		rest.KV = append(rest.KV, crossRows(q))
+		prefixes = append(prefixes, q.Query.Adapter.Prefix)
+	}
+	in.restSegments = c.Segments(rest, prefixes)
+	return in
+}
+
+// beamRows returns the rows of each sequence in a step, which has one for each beam.
+func beamRows(batch []*nn.Sequence) []engine.Span {
+	spans := make([]engine.Span, len(batch))
+	start := 0
+	for i, q := range batch {
+		spans[i] = engine.Span{Start: start, Len: q.Beams()}
+		start += q.Beams()
+	}
+	return spans
 }
 
 // project fills the cross-attention KV cache of the sequences whose absorption has just ended.
