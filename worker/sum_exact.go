@@ -18,6 +18,7 @@ const totals = 2
 // terms, and so on the number of workers. The accumulator holds integers, whose sum does not.
 type exactSum struct {
 	acc     *fixed.Accumulator // The gradient, followed by the totals.
+	stale   bool               // The accumulator still holds another sum, which the first term replaces.
 	size    int                // The length of the gradient.
 	limit   float64            // The largest magnitude that one contribution may add.
 	step    allreduce.Step
@@ -25,9 +26,9 @@ type exactSum struct {
 }
 
 func newExactSum(t *trainer, p *coordpb.Plan, acc *fixed.Accumulator) *exactSum {
-	acc.Reset()
 	return &exactSum{
 		acc:     acc,
+		stale:   true,
 		size:    len(t.grad),
 		limit:   fixed.Limit(int(p.MicroBatches)),
 		step:    allreduce.Step(p.Step),
@@ -38,10 +39,25 @@ func newExactSum(t *trainer, p *coordpb.Plan, acc *fixed.Accumulator) *exactSum 
 func (s *exactSum) overlap(context.Context) earlyFunc { return nil }
 
 func (s *exactSum) add(c *contribution) error {
-	if err := s.acc.Add(0, c.grad, s.limit); err != nil {
+	if err := s.addGradient(c.grad); err != nil {
 		return err
 	}
 	return s.addTotals(c)
+}
+
+func (s *exactSum) addGradient(grad []float32) error {
+	if !s.stale {
+		return s.acc.Add(0, grad, s.limit)
+	}
+	err := s.acc.ResetAndAdd(grad, s.limit)
+	s.stale = err != nil
+	return err
+}
+
+// reset empties the sum.
+func (s *exactSum) reset() {
+	s.acc.Reset()
+	s.stale = false
 }
 
 func (s *exactSum) addTotals(c *contribution) error {
@@ -52,6 +68,9 @@ func (s *exactSum) addTotals(c *contribution) error {
 }
 
 func (s *exactSum) reduce(ctx context.Context, group *allreduce.Group) error {
+	if s.stale { // The shard was empty.
+		s.reset()
+	}
 	return s.reducePart(ctx, group, 0, s.acc)
 }
 

@@ -46,6 +46,8 @@ func newRoundedSum(t *trainer, io stepIO, p *coordpb.Plan, acc *fixed.Accumulato
 		awaitGroup: io.group,
 	}
 
+	s.exact.reset()
+
 	// The all-reduce rounds the sum too, which can increase it, so it needs room to spare.
 	acc.SetRounding(s.rounding)
 	s.exact.limit = fixed.Limit(2 * int(p.MicroBatches))
@@ -148,7 +150,7 @@ func (s *roundedSum) addEarlyParts(shard []*contribution) error {
 			err = s.exact.addTotals(c)
 		}
 		if err != nil {
-			s.exact.acc.Reset()
+			s.exact.reset()
 			return err
 		}
 	}

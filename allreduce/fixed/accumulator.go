@@ -81,6 +81,21 @@ func Limit(contributions int) float64 {
 // Add returns a *RangeError if a value is not finite or its magnitude is not below limit (see
 // Limit), and an *OverflowError if a sum overflows. On error the accumulator is unchanged.
 func (a *Accumulator) Add(offset int, values []float32, limit float64) error {
+	return a.combine(addFloat32s, offset, values, limit)
+}
+
+// ResetAndAdd is Reset followed by Add at offset 0, in one pass over the memory. After an error,
+// the elements are unspecified.
+func (a *Accumulator) ResetAndAdd(values []float32, limit float64) error {
+	clear(a.words[min(len(values), len(a.words)):])
+	return a.combine(clearAndAdd, 0, values, limit)
+}
+
+// addFunc adds all values to dst on one core. It reports whether all of their magnitudes are below limit
+// and no sum has overflowed.
+type addFunc func(dst []word, values []float32, limit float64) bool
+
+func (a *Accumulator) combine(add addFunc, offset int, values []float32, limit float64) error {
 	if err := checkLimit(limit); err != nil {
 		return err
 	}
@@ -89,7 +104,7 @@ func (a *Accumulator) Add(offset int, values []float32, limit float64) error {
 	}
 
 	dst := a.words[offset : offset+len(values)]
-	if addWithin(dst, values, limit) {
+	if add.inParallel(dst, values, limit) {
 		return nil
 	}
 
@@ -112,27 +127,37 @@ func (a *Accumulator) Add(offset int, values []float32, limit float64) error {
 	return &OverflowError{Index: index}
 }
 
-// addWithin adds values to dst, on several cores if there are many. It reports whether all of their
-// magnitudes are below limit and no sum has overflowed.
-func addWithin(dst []word, values []float32, limit float64) bool {
+// inParallel calls add, on several cores if there are many values.
+func (add addFunc) inParallel(dst []word, values []float32, limit float64) bool {
 	if parallel.Parts(len(values), len(values)) == 1 { // This case does not allocate.
-		return addFloat32s(dst, values, limit)
+		return add(dst, values, limit)
 	}
 
 	var failed atomic.Bool
 	parallel.Ranges(len(values), len(values), func(lo, hi int) {
-		if !addFloat32s(dst[lo:hi], values[lo:hi], limit) {
+		if !add(dst[lo:hi], values[lo:hi], limit) {
 			failed.Store(true)
 		}
 	})
 	return !failed.Load()
 }
 
-// addFloat32s is addWithin on one core. It makes a single pass, because a model's gradient exceeds
-// the caches.
+// addFloat32s is an addFunc. It makes a single pass, because a model's gradient exceeds the caches.
 func addFloat32s(dst []word, values []float32, limit float64) bool {
 	largest, overflow := kernels.Host.AddFixed(halvesOf(dst), values)
 	return !overflow && float64(largest) < limit
+}
+
+// clearAndAdd is an addFunc that first clears dst, in blocks that stay in the cache.
+func clearAndAdd(dst []word, values []float32, limit float64) bool {
+	const block = 1 << 10
+	within := true
+	for lo := 0; lo < len(values); lo += block {
+		hi := min(lo+block, len(values))
+		clear(dst[lo:hi])
+		within = addFloat32s(dst[lo:hi], values[lo:hi], limit) && within
+	}
+	return within
 }
 
 // AddFloat64 adds v to element i, exactly if |v| >= 2^-44. Rounding and errors are as for Add.

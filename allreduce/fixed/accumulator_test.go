@@ -389,3 +389,25 @@ func TestQuotientsRoundToNearestEven(t *testing.T) {
 		assert.Equalf(t, float32(want/3), got[i], "%#x", w)
 	}
 }
+
+func TestResetAndAddForgetsTheFormerSum(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	for _, n := range []int{1, 1024, 2500, 1 << 20} {
+		values := make([]float32, n)
+		for i := range values {
+			values[i] = float32(random.NormFloat64())
+		}
+		want := NewAccumulator(n + 2)
+		require.NoError(t, want.Add(0, values, Limit(4)))
+
+		got := NewAccumulator(n + 2)
+		require.NoError(t, got.Add(2, values, Limit(4)))
+		require.NoError(t, got.ResetAndAdd(values, Limit(4)))
+		assert.True(t, got.Equal(want), "%d values", n)
+
+		values[0] = float32(math.Inf(1))
+		var outside *RangeError
+		require.ErrorAs(t, got.ResetAndAdd(values, Limit(4)), &outside)
+		assert.Equal(t, 0, outside.Index)
+	}
+}
