@@ -160,7 +160,7 @@ def replies():
 
 def peer():
     sample_superglue(2)
-    script("bench/peer.py", DPT, "data/superglue", "--steps=1")
+    script("bench/peer.py", DPT, "data/superglue", "--steps=1", "--rounds=1")
     script("bench/breadth/run.py", DPT, DATA, "work", "export", "loader")
 
 

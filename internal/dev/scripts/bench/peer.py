@@ -30,6 +30,7 @@ TASKS = {"wic": "WiC", "rte": "RTE", "boolq": "BoolQ", "record": "ReCoRD"}
 # A case is a model, a method, a task and a batch size.
 CASES = [(T5, "dpt", "rte", 16), (T5, "dpt", "boolq", 16), (T5, "dpt", "record", 8), (T5_BASE, "dpt", "record", 4),
          (FLAN_T5, "lora", "rte", 16), (SMOLLM, "lora", "wic", 16), (T5, "ft", "rte", 16)]
+DTYPES = {"f32": torch.float32, "bf16": torch.bfloat16}
 WARMUP = 2  # dpt sizes its memory in the first step, and touches it in the second.
 IGNORED = -100  # Transformers computes no loss for this label.
 
@@ -106,18 +107,28 @@ def configure_pytorch(threads):
     torch.ones(1 << 30)  # This touches 4 GiB before any measurement.
 
 
+def mean_step(runs: list[list[float]]) -> float:
+    """Returns the mean over the measured steps of the least time that each took in any run."""
+    return statistics.mean(min(seconds) for seconds in list(zip(*runs))[WARMUP:])
+
+
 def measure(args, name, method, task, batch):
     """Measures both systems in both dtypes, and compares the faster dtype of each."""
     job = [f"--model={name}", f"--method={method}", f"--data={args.superglue}", f"--task={task}",
            f"--batch-size={batch}"]
     settings, our_f32, batches = run_dpt(args, job)
-    _, our_bf16, _ = run_dpt(args, job, "bf16")
-    their_f32 = run_pytorch(name, method, settings, batches)
+    systems = [lambda dtype: run_dpt(args, job, dtype)[1],
+               lambda dtype: run_pytorch(name, method, settings, batches, DTYPES[dtype])]
     run_pytorch(name, method, settings, batches, torch.bfloat16)  # oneDNN compiles a kernel for each new shape.
-    their_bf16 = run_pytorch(name, method, settings, batches, torch.bfloat16)
+    runs = [{"f32": [our_f32], "bf16": [systems[0]("bf16")]}, {dtype: [systems[1](dtype)] for dtype in DTYPES}]
 
-    ours = [statistics.mean(seconds[WARMUP:]) for seconds in (our_f32, our_bf16)]
-    theirs = [statistics.mean(seconds[WARMUP:]) for seconds in (their_f32, their_bf16)]
+    # The systems take turns, because a machine's speed drifts.
+    for _ in range(args.rounds - 1):
+        for system, by_dtype in zip(systems, runs):
+            faster = min(DTYPES, key=lambda dtype: mean_step(by_dtype[dtype]))
+            by_dtype[faster].append(system(faster))
+
+    ours, theirs = ([mean_step(by_dtype[dtype]) for dtype in DTYPES] for by_dtype in runs)
     row = [name.split("/")[1], METHODS[method], TASKS[task], batch, *(f"{mean:.2f}" for mean in ours + theirs),
            f"{min(theirs) / min(ours):.1f}×"]
     print(row, flush=True)
@@ -129,6 +140,7 @@ def main():
     parser.add_argument("dpt", help="run this dpt program")
     parser.add_argument("superglue", help="read SuperGLUE from this directory")
     parser.add_argument("--steps", type=int, default=8, help="measure this many steps per case")
+    parser.add_argument("--rounds", type=int, default=3, help="run each system this often in its faster dtype")
     parser.add_argument("--threads", type=int, default=1, help="give each system this many threads")
     args = parser.parse_args()
 
@@ -136,8 +148,8 @@ def main():
     header = ["Model", "Method", "Task", "Batch", "dpt, f32", "dpt, bf16", "PyTorch, f32", "PyTorch, bf16", "Speedup"]
     sections.write_table("steps", header, [measure(args, *case) for case in CASES])
     sections.write("steps-setup", f"{datetime.date.today()}, {sections.cpu()}, `--threads {args.threads}`, "
-                   f"means of {args.steps} steps.\nPyTorch {torch.__version__}, Transformers "
-                   f"{transformers.__version__}, PEFT {peft.__version__}.")
+                   f"means of {args.steps} steps, each the least of {args.rounds} runs.\n"
+                   f"PyTorch {torch.__version__}, Transformers {transformers.__version__}, PEFT {peft.__version__}.")
 
 
 if __name__ == "__main__":

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 from bench.breadth import measure, peers
-from bench.breadth.measure import Command, Cost
+from bench.breadth.measure import Command, Trial
 
 DTYPES = "f32", "bf16"
 RESULTS = pathlib.Path("results.json")
@@ -25,16 +25,20 @@ class Bench:
     def dpt(self, *args: object, dtype: str = "f32") -> Command:
         return [self.program, *args, "--threads=1", f"--dtype={dtype}"]
 
-    def whole(self, *args: object) -> list[Cost]:
+    def whole(self, *args: object) -> list[Trial]:
         return [measure.whole(self.dpt(*args, dtype=dtype)) for dtype in DTYPES]
 
-    def marginal(self, large: Command, minimal: Command) -> list[Cost]:
+    def marginal(self, large: Command, minimal: Command) -> list[Trial]:
         return [measure.marginal(self.dpt(*large, dtype=dtype), self.dpt(*minimal, dtype=dtype)) for dtype in DTYPES]
 
-    def served(self, run: str, path: str, texts: Sequence[str]) -> list[Cost]:
+    def served(self, run: str, path: str, texts: Sequence[str]) -> list[Trial]:
         bodies = [{"inputs": [text]} for text in texts]
-        return [measure.served(lambda port: self.dpt("serve", run, f"--listen=127.0.0.1:{port}", dtype=dtype), path,
-                               bodies) for dtype in DTYPES]
+
+        def serve(dtype: str) -> Trial:
+            return measure.served(lambda port: self.dpt("serve", run, f"--listen=127.0.0.1:{port}", dtype=dtype), path,
+                                  bodies)
+
+        return [serve(dtype) for dtype in DTYPES]
 
     def trained(self, name: str, *flags: object) -> str:
         """Returns the directory of a run, which it trains only once."""
@@ -75,8 +79,10 @@ def results() -> dict[str, Any]:
     return dict(json.loads(RESULTS.read_text())) if RESULTS.exists() else {}
 
 
-def record(case: str, ours: Sequence[Cost], theirs: dict[str, Cost]) -> None:
-    """Stores a case. ours has dpt's default first, and then bfloat16 if that applies."""
+def record(case: str, our_trials: Sequence[Trial], their_trials: dict[str, Trial]) -> None:
+    """Runs a case and stores it. our_trials has dpt's default first, and then bfloat16 if that applies."""
+    *_, costs = zip(*our_trials, *their_trials.values(), strict=True)
+    ours, theirs = costs[:len(our_trials)], dict(zip(their_trials, costs[len(our_trials):]))
     row = {"dpt": [vars(cost) for cost in ours], "peers": {name: vars(cost) for name, cost in theirs.items()}}
     RESULTS.write_text(json.dumps(results() | {case: row}, indent=1))
     seconds = ", ".join(f"{name} {cost.seconds:.3g}" for name, cost in [*zip(DTYPES, ours), *theirs.items()])

@@ -1,5 +1,6 @@
 """Has the cases that read and write files, and that of the exported Python loader."""
 
+import functools
 import itertools
 
 from bench.breadth import measure, peers
@@ -43,6 +44,7 @@ def loader(b: Bench) -> None:
                     "--text-column=source", "--target-column=target", "--method=dpt", "--steps=1",
                     f"--max-target-length={new_tokens}")
     adapter, texts = run + "/adapter", [source for source, _ in pairs]
-    ours = [measure.warm(lambda: peers.exported_loader(adapter, texts, dtype)) for dtype in ("float32", "bfloat16")]
+    ours = [measure.warm(functools.partial(peers.exported_loader, adapter, texts, dtype))
+            for dtype in ("float32", "bfloat16")]
     theirs = measure.warm(lambda: peers.peft_generate(adapter, texts, new_tokens))
     record("The Python loader, 64 rows", ours, {"PEFT": theirs})

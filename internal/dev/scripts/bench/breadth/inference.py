@@ -2,10 +2,11 @@
 
 import json
 import pathlib
+from collections.abc import Callable
 
 from bench.breadth import measure, peers
 from bench.breadth.cases import Bench, peer_command, record, write_csv, write_sources
-from bench.breadth.measure import Cost
+from bench.breadth.measure import Trial
 from bench.breadth.peers import MINILM, SMOLLM, T5, T5_BASE, Work
 
 PROMPT_LENGTH = 20
@@ -74,19 +75,19 @@ def with_adapter(b: Bench) -> None:
         return lambda: [model.translate_batch(pieces([text]), beam_size=1, max_decoding_length=48) for text in texts]
 
     record("`serve`, one translation", b.served(run, "/v1/generate", texts),
-           {"CTranslate2": measure.warm(one_by_one).per(len(texts))})
+           {"CTranslate2": measure.per(len(texts), measure.warm(one_by_one))})
 
 
-def llama_cpp(b: Bench, programs: pathlib.Path, dtype: str, texts: list[str], new: int) -> Cost:
+def llama_cpp(b: Bench, programs: pathlib.Path, dtype: str, texts: list[str], new: int) -> Trial:
     """Serves SmolLM2 with one step of LoRA, because dpt exports only a trained model as GGUF."""
     if not pathlib.Path("f32.gguf").exists():
         run = b.trained("chat", "--model", SMOLLM, "--method=lora", "--steps=1", "--batch-size=1", "--data",
                         write_csv("pairs.csv", ["q", "a"], b.questions("train")[:8]), "--text-column=q",
                         "--target-column=a")
         measure.once([b.program, "export", run, "--force", "--out=f32.gguf"])
-    measure.once([programs / "llama-quantize", "f32.gguf", "half.gguf", dtype])
+    measure.once([programs / "llama-quantize", "f32.gguf", f"{dtype}.gguf", dtype])
     body = {"prompt": texts, "n_predict": new, "ignore_eos": True, "temperature": 0, "cache_prompt": False}
-    server = [programs / "llama-server", "--model", "half.gguf", "--threads", 1, "--parallel", len(texts),
+    server = [programs / "llama-server", "--model", f"{dtype}.gguf", "--threads", 1, "--parallel", len(texts),
               "--ctx-size", 256 * len(texts), "--host", "127.0.0.1", "--port"]
     return measure.served(lambda port: [*server, port], "/completion", [body])
 
@@ -146,12 +147,16 @@ def rank(b: Bench) -> None:
 
 def classify(b: Bench) -> None:
     measure.once(peer_command("convert_to_onnx"))
-    encoders = {"ONNX Runtime": peers.onnx_encoder, "Transformers": peers.hf_encoder}
+    encoders: dict[str, Callable[[], peers.Encoder]] = {
+        "ONNX Runtime": peers.onnx_encoder, "Transformers": peers.hf_encoder}
     if b.compiles:
         encoders["torch.compile"] = lambda: peers.hf_encoder(compiled=True)
 
-    def embed(texts: list[str], batch: int) -> dict[str, Cost]:
-        return {name: measure.warm(lambda: peers.embed(load(), texts, batch)) for name, load in encoders.items()}
+    def embed(texts: list[str], batch: int) -> dict[str, Trial]:
+        def trial(load: Callable[[], peers.Encoder]) -> Trial:
+            return measure.warm(lambda: peers.embed(load(), texts, batch))
+
+        return {name: trial(load) for name, load in encoders.items()}
 
     few = write_csv("few.csv", ["text", "category"], b.rows("banking77/train.csv")[::10])
     run = b.trained("bank-head", "--model", MINILM, "--text-column=text", "--label-column=category", "--data", few,
@@ -162,5 +167,5 @@ def classify(b: Bench) -> None:
         record(f"`predict`, MiniLM, {case}", ours, embed(texts, batch))
 
     texts = short[:200]
-    theirs = {name: cost.per(len(texts)) for name, cost in embed(texts, 1).items()}
+    theirs = {name: measure.per(len(texts), trial) for name, trial in embed(texts, 1).items()}
     record("`serve`, MiniLM, one text", b.served(run, "/v1/classify", texts), theirs)

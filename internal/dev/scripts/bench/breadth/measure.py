@@ -3,16 +3,20 @@
 import ctypes
 import dataclasses
 import http.client
+import itertools
 import json
+import multiprocessing.connection
 import os
 import pathlib
+import resource
 import socket
 import subprocess
 import time
 import traceback
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from typing import NoReturn
 
-REPEATS = 2  # The least time counts. A peer's first run also compiles its kernels.
+ROUNDS = 3  # The systems take turns, because a machine's speed drifts. The least time of each counts.
 
 Command = Sequence[object]
 # A Peer loads what it needs, and returns the work to measure.
@@ -24,8 +28,17 @@ class Cost:
     seconds: float  # User and system time.
     megabytes: float  # The peak resident memory of the whole process.
 
-    def per(self, count: int) -> "Cost":
-        return Cost(self.seconds / count, self.megabytes)
+
+# A Trial runs once for each item, ROUNDS times in all. The item is its least cost so far.
+Trial = Iterator[Cost]
+
+
+def least(costs: Iterator[Cost]) -> Trial:
+    return itertools.accumulate(costs, lambda a, b: min(a, b, key=lambda cost: cost.seconds))
+
+
+def per(count: int, trial: Trial) -> Trial:
+    return (Cost(cost.seconds / count, cost.megabytes) for cost in trial)
 
 
 def wait(pid: int, what: object) -> Cost:
@@ -45,33 +58,51 @@ def once(command: Command) -> Cost:
     return wait(process.pid, command)
 
 
-def whole(command: Command) -> Cost:
+def whole(command: Command) -> Trial:
     """Measures a process from its start to its end."""
-    return min((once(command) for _ in range(REPEATS)), key=lambda cost: cost.seconds)
+    return least(once(command) for _ in range(ROUNDS))
 
 
-def marginal(large: Command, minimal: Command) -> Cost:
+def marginal(large: Command, minimal: Command) -> Trial:
     """Measures the work that a large input adds to a minimal one."""
-    cost = whole(large)
-    return Cost(cost.seconds - whole(minimal).seconds, cost.megabytes)
+    return (Cost(cost.seconds - base.seconds, cost.megabytes) for cost, base in zip(whole(large), whole(minimal)))
 
 
-def warm(peer: Peer) -> Cost:
+def warm(peer: Peer) -> Trial:
     """Measures a peer's work without its loading. It runs in a new process, so that its memory is its own."""
-    result = pathlib.Path("seconds")
+    return least(runs_of(peer))
+
+
+def runs_of(peer: Peer) -> Iterator[Cost]:
+    near, far = multiprocessing.Pipe()
     pid = os.fork()
     if pid == 0:
-        try:
-            keep_freed_memory()
-            work = peer()
-            result.write_text(str(min(process_time(work) for _ in range(REPEATS))))
-        except BaseException:
-            pathlib.Path("stderr").write_text(traceback.format_exc())
-            os._exit(1)
-        os._exit(0)
+        near.close()
+        run_on_request(peer, far)
+    far.close()
 
-    megabytes = wait(pid, peer).megabytes
-    return Cost(float(result.read_text()), megabytes)
+    try:
+        for _ in range(ROUNDS):
+            near.send(None)
+            yield near.recv()
+    except (EOFError, ConnectionError):
+        pass  # wait reports it.
+    wait(pid, peer)
+
+
+def run_on_request(peer: Peer, requests: multiprocessing.connection.Connection) -> NoReturn:
+    try:
+        keep_freed_memory()
+        work = peer()
+        work()  # The first run compiles kernels.
+        for _ in range(ROUNDS):
+            requests.recv()
+            seconds = process_time(work)
+            requests.send(Cost(seconds, resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024 / 1e6))
+    except BaseException:
+        pathlib.Path("stderr").write_text(traceback.format_exc())
+        os._exit(1)
+    os._exit(0)
 
 
 def process_time(work: Callable[[], object]) -> float:
@@ -87,8 +118,12 @@ def keep_freed_memory() -> None:
     ctypes.CDLL(None).mallopt(m_mmap_max, 0)
 
 
-def served(command: Callable[[int], Command], path: str, bodies: Sequence[object]) -> Cost:
+def served(command: Callable[[int], Command], path: str, bodies: Sequence[object]) -> Trial:
     """Measures a server's work for one client, per request. command receives a free port."""
+    return least(serve_once(command, path, bodies) for _ in range(ROUNDS))
+
+
+def serve_once(command: Callable[[int], Command], path: str, bodies: Sequence[object]) -> Cost:
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
         port = probe.getsockname()[1]

@@ -14,6 +14,7 @@ IGNORED = -100  # Transformers computes no loss for this label.
 
 Work = Callable[[], object]
 Tokens = list[int]
+Encoder = Callable[[list[Tokens]], Any]
 
 
 def local(name: str) -> str:
@@ -132,7 +133,7 @@ def convert_to_onnx() -> None:
     optimizer.optimize_model("raw.onnx", "bert", 12, 384).save_model_to_file("minilm.onnx")
 
 
-def onnx_encoder() -> Callable[[list[Tokens]], Any]:
+def onnx_encoder() -> Encoder:
     import numpy
     import onnxruntime
 
@@ -142,7 +143,7 @@ def onnx_encoder() -> Callable[[list[Tokens]], Any]:
     return lambda rows: session.run(None, tensors(rows, numpy.array))[0].mean(1)
 
 
-def hf_encoder(compiled: bool = False) -> Callable[[list[Tokens]], Any]:
+def hf_encoder(compiled: bool = False) -> Encoder:
     torch, model = pytorch(), load(MINILM)
     torch.set_grad_enabled(False)
     if compiled:
@@ -150,12 +151,12 @@ def hf_encoder(compiled: bool = False) -> Callable[[list[Tokens]], Any]:
     return lambda rows: model(**tensors(rows, torch.tensor)).last_hidden_state.mean(1).float().numpy()
 
 
-def embed(encode: Callable[[list[Tokens]], Any], texts: Sequence[str], batch: int) -> Callable[[], list[Any]]:
+def embed(encode: Encoder, texts: Sequence[str], batch: int) -> Callable[[], list[Any]]:
     encoder = tokenizer(MINILM, 256)
     return lambda: [encode(rows) for rows in sorted_batches(encoder, texts, batch)]
 
 
-def fit_head(encode: Callable[[list[Tokens]], Any], rows: Sequence[Sequence[str]]) -> Work:
+def fit_head(encode: Encoder, rows: Sequence[Sequence[str]]) -> Work:
     """Embeds texts and fits one logistic regression, whereas dpt also cross-validates its penalty."""
     import numpy
     from sklearn.linear_model import LogisticRegression

@@ -11,6 +11,7 @@ import datetime
 import importlib.metadata
 import os
 import pathlib
+import textwrap
 from typing import Any
 
 import sections
@@ -56,7 +57,7 @@ def main() -> None:
 
     sections.write_table("breadth", HEADER, [row(*item) for item in cases.results().items()])
     versions = ", ".join(f"{name} {importlib.metadata.version(name)}" for name in PACKAGES)
-    sections.write("breadth-setup", f"{datetime.date.today()}, {sections.cpu()}, with\n{versions}.")
+    sections.write("breadth-setup", textwrap.fill(f"{datetime.date.today()}, {sections.cpu()}, with {versions}.", 100))
 
 
 if __name__ == "__main__":
