@@ -13,8 +13,9 @@ import (
 const (
 	// receipt precedes the response. msgpack never uses this byte, so no response starts with it.
 	receipt = 0xc1
-	// receiptBytes is the part of a request that one receipt confirms.
-	receiptBytes = 32 << 10
+	// receiptBytes is the part of a request that one receipt confirms. The first part must arrive within
+	// raft's own deadline, and TLS delivers no less at a time.
+	receiptBytes = 16 << 10
 	// receiptTimeout is how long the next receipt or the response may take. It allows for retransmissions.
 	receiptTimeout = 3 * ExchangeTimeout
 )

@@ -16,7 +16,7 @@ import (
 const slowRequestBytes = 20 * receiptBytes
 
 // exchangeSlowly sends a request over a connection without buffers, so that its write blocks. The receiver
-// reads 16 KiB per second, and responds only if its limit allows the whole request.
+// reads 4 KiB per second, and responds only if its limit allows the whole request.
 func exchangeSlowly(t *testing.T, limit int) (string, error) {
 	t.Helper()
 	near, far := net.Pipe()
@@ -25,7 +25,7 @@ func exchangeSlowly(t *testing.T, limit int) (string, error) {
 	defer near.Close()
 	receiver.Go(func() {
 		c := &raftConn{Conn: far, accepted: true}
-		part := make([]byte, 16<<10)
+		part := make([]byte, 4<<10)
 		for range limit / len(part) {
 			time.Sleep(time.Second)
 			_, err := io.ReadFull(c, part)
@@ -60,6 +60,6 @@ func TestExchangeEndsWhenReceiptsStop(t *testing.T) {
 		began := time.Now()
 		_, err := exchangeSlowly(t, 5*receiptBytes)
 		require.ErrorIs(t, err, os.ErrDeadlineExceeded)
-		assert.Equal(t, 10*time.Second+receiptTimeout, time.Since(began))
+		assert.Equal(t, 20*time.Second+receiptTimeout, time.Since(began))
 	})
 }
