@@ -65,7 +65,11 @@ def whole(command: Command) -> Trial:
 
 def marginal(large: Command, minimal: Command) -> Trial:
     """Measures the work that a large input adds to a minimal one."""
-    return (Cost(cost.seconds - base.seconds, cost.megabytes) for cost, base in zip(whole(large), whole(minimal)))
+    larger, smaller = whole(large), whole(minimal)
+    for _ in range(ROUNDS):
+        once(minimal)  # In a virtual machine, the first process after a pause pays far more for its pages.
+        cost = next(larger)
+        yield Cost(cost.seconds - next(smaller).seconds, cost.megabytes)
 
 
 def warm(peer: Peer) -> Trial:
