@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"strings"
 	"testing"
@@ -79,45 +80,20 @@ type stopSignal struct{}
 func (stopSignal) String() string { return "stop" }
 func (stopSignal) Signal()        {}
 
-func FuzzLines(f *testing.F) {
-	f.Add("\"a\"\n{\"source\":\"b\"}\r\n\n", 3)
-	f.Add("no newline", 1)
-	f.Fuzz(func(t *testing.T, text string, size int) {
-		// Line splitting is independent of read sizes.
-		in := newLineReader(t.Context(), "test", &dribble{text: text, size: max(1, size%64)})
-		want := strings.Split(strings.TrimSuffix(text, "\n"), "\n")
-		if text == "" {
-			want = nil
-		}
-
-		for i, w := range want {
-			got, err := in.next()
-			require.NoError(t, err)
-			require.Equal(t, strings.TrimRight(w, "\r\n"), string(got))
-			require.Equal(t, i+1, in.number)
-
-			var value string
-			if err := in.unmarshal(got, &value, "a text"); err != nil {
-				require.ErrorContainsf(t, err, "test: line ", "error %q does not name its line", err)
+func FuzzErrorsNameTheirLine(f *testing.F) {
+	f.Add("\"a\"\n{\"source\":\"b\"}\r\n\n")
+	f.Add("no newline")
+	f.Fuzz(func(t *testing.T, text string) {
+		in := newLineReader(t.Context(), "test", strings.NewReader(text))
+		for number := 1; ; number++ {
+			line, err := in.next()
+			if err != nil {
+				require.Same(t, io.EOF, err)
+				return
+			}
+			if err := in.unmarshal(line, new(string), "a text"); err != nil {
+				require.ErrorContains(t, err, fmt.Sprintf("test: line %d: ", number))
 			}
 		}
-
-		_, err := in.next()
-		require.Samef(t, io.EOF, err, "after the last line: %v, want EOF", err)
 	})
-}
-
-// dribble is a reader of a few bytes at a time.
-type dribble struct {
-	text string
-	size int
-}
-
-func (d *dribble) Read(p []byte) (int, error) {
-	if d.text == "" {
-		return 0, io.EOF
-	}
-	n := copy(p[:min(len(p), d.size)], d.text)
-	d.text = d.text[n:]
-	return n, nil
 }

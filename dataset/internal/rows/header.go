@@ -99,11 +99,8 @@ func lineAt(r *bufio.Reader, start int) (line []byte, next int, err error) {
 		end := len(head)
 		if i := bytes.IndexAny(head[searched:], "\r\n"); i >= 0 {
 			end = searched + i
-			if head[end] == '\n' || end+1 < len(head) {
-				if bytes.HasPrefix(head[end:], []byte("\r\n")) {
-					return head[start:end], end + 2, nil
-				}
-				return head[start:end], end + 1, nil
+			if size, mayGrow := endingSize(head[end:]); !mayGrow {
+				return head[start:end], end + size, nil
 			}
 		}
 

@@ -77,9 +77,9 @@ func (opt Options) newScanner(comma string) scanner {
 	return s
 }
 
-// fill makes rest non-empty, or returns an error.
-func (s *scanner) fill() error {
-	if len(s.rest) > 0 {
+// fill reads until rest has at least size bytes, or returns an error.
+func (s *scanner) fill(size int) error {
+	if len(s.rest) >= size {
 		return nil
 	}
 	if s.r == nil {
@@ -88,14 +88,15 @@ func (s *scanner) fill() error {
 	if s.buffer == nil {
 		s.buffer = make([]byte, 64<<10)
 	}
-	n, err := io.ReadAtLeast(s.r, s.buffer, 1)
-	s.rest = s.buffer[:n]
+	kept := copy(s.buffer, s.rest)
+	n, err := io.ReadAtLeast(s.r, s.buffer[kept:], size-kept)
+	s.rest = s.buffer[:kept+n]
 	return err
 }
 
 // next returns the next byte, with line endings converted to LF.
 func (s *scanner) next(quoted bool) (byte, error) {
-	if err := s.fill(); err != nil {
+	if err := s.fill(1); err != nil {
 		return 0, err
 	}
 	c := s.rest[0]
@@ -106,7 +107,7 @@ func (s *scanner) next(quoted bool) (byte, error) {
 
 	lf := c == '\n'
 	if !lf {
-		err := s.fill()
+		err := s.fill(1)
 		switch {
 		case errors.Is(err, io.EOF):
 		case err != nil:
@@ -116,6 +117,11 @@ func (s *scanner) next(quoted bool) (byte, error) {
 			lf = true
 		case s.lf || (quoted && !s.started):
 			return c, nil
+		case s.rest[0] == '\r' && !quoted: // CR CR LF is one ending.
+			if err := s.fill(2); err != nil && !errors.Is(err, io.EOF) {
+				return 0, err
+			}
+			s.rest = bytes.TrimPrefix(s.rest, []byte("\r\n"))
 		}
 	}
 

@@ -1,0 +1,81 @@
+package rows
+
+import (
+	"errors"
+	"io"
+	"regexp"
+	"strings"
+	"testing"
+	"testing/iotest"
+
+	"github.com/stretchr/testify/require"
+)
+
+var (
+	anyEnding = regexp.MustCompile("\r{0,2}\n|\r")
+	lfEnding  = regexp.MustCompile("\n")
+)
+
+// splitLines is the reference for Lines.
+func splitLines(text string, keepCR bool) (lines []string) {
+	ending := anyEnding
+	for text != "" {
+		at := ending.FindStringIndex(text)
+		if at == nil {
+			at = []int{len(text), len(text)}
+		}
+		lines = append(lines, strings.TrimRight(text[:at[0]], "\r"))
+		if keepCR && strings.HasSuffix(text[:at[1]], "\n") {
+			ending = lfEnding
+		}
+		text = text[at[1]:]
+	}
+	return lines
+}
+
+func readLines(t *testing.T, r io.Reader, keepCR bool) (lines []string) {
+	in := NewLines(r, MaxRow)
+	in.KeepCR = keepCR
+	for {
+		line, err := in.Next()
+		if errors.Is(err, io.EOF) {
+			return lines
+		}
+		require.NoError(t, err)
+		lines = append(lines, string(line))
+		require.Equal(t, len(lines), in.Number())
+	}
+}
+
+// A read can end within a line's ending, which must not change the lines.
+func FuzzLines(f *testing.F) {
+	for _, text := range []string{"a\nb\r\n\n", "no ending", "\r0", "a\r\r\nb\r\r\n", "a\r\r\r\nb\rc\r", "a\r\rb"} {
+		f.Add(text, false)
+		f.Add(text, true)
+	}
+	f.Fuzz(func(t *testing.T, text string, keepCR bool) {
+		want := splitLines(text, keepCR)
+		require.Equal(t, want, readLines(t, strings.NewReader(text), keepCR), "one read")
+		require.Equal(t, want, readLines(t, iotest.OneByteReader(strings.NewReader(text)), keepCR), "byte by byte")
+	})
+}
+
+// An ending that counted twice would add an empty row after each line of a table with one column.
+func TestTableHasTheSameRowsWithEveryEnding(t *testing.T) {
+	const table = "# title\ntext\ngood\n\n\"a, b\"\nbad\n"
+	for _, ending := range []string{"\n", "\r\n", "\r", "\r\r\n"} {
+		text := strings.ReplaceAll(table, "\n", ending)
+		for _, in := range []io.Reader{strings.NewReader(text), iotest.OneByteReader(strings.NewReader(text))} {
+			r, err := OpenTable(in, ".csv", Options{Fields: []string{"text"}, MaxRow: MaxRow, EmptyRows: true})
+			require.NoError(t, err)
+
+			var cells []string
+			for _, err = r.Next(); err == nil; _, err = r.Next() {
+				cells = append(cells, r.Cells()...)
+			}
+			require.ErrorIs(t, err, io.EOF)
+			require.Equal(t, []string{"good", "", "a, b", "bad"}, cells, "ending %q", ending)
+			require.Equal(t, 7, r.Position(), "ending %q", ending)
+		}
+	}
+}
