@@ -7,6 +7,7 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+	"testing/iotest"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -45,12 +46,13 @@ func readCost(name string, data []byte) (rows, allocated int, err error) {
 func TestDocumentIsNotCopiedForItsRows(t *testing.T) {
 	row := `{"text": "lamp", "page": "` + strings.Repeat("x", 1000) + `"}`
 	data := []byte("[" + strings.Repeat(row+",", 7999) + row + "]")
-	reading := allocatedBy(func() { _, _ = io.ReadAll(bytes.NewReader(data)) })
+	// io.ReadAll allocates more if the reads are short, as those of the text's decoder are.
+	reading := allocatedBy(func() { _, _ = io.ReadAll(iotest.OneByteReader(bytes.NewReader(data))) })
 
 	rows, allocated, err := readCost("rows.json", data)
 	require.NoError(t, err)
 	assert.Equal(t, 8000, rows)
-	assert.Less(t, allocated, reading+len(data))
+	assert.Less(t, allocated, reading+len(data)/2)
 }
 
 // See testdata/make_long_list_parquet.py.
