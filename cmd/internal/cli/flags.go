@@ -7,7 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 )
 
@@ -187,30 +186,6 @@ func (g *Group) add(name string) *Flag {
 	f := &Flag{cmd: g.cmd, flag: g.cmd.set.Lookup(name)}
 	g.flags = append(g.flags, f)
 	return f
-}
-
-// registerCompletions lets cobra complete the values of all flags in the tree. Cobra keeps them in a
-// global map, after which neither a command nor the job that it has run can be garbage collected.
-func (c *Command) registerCompletions() {
-	for _, g := range c.groups {
-		for _, f := range g.flags {
-			_ = c.cobra.RegisterFlagCompletionFunc(f.flag.Name, f.complete) // It fails only if it is repeated.
-		}
-	}
-	for _, child := range c.children {
-		child.registerCompletions()
-	}
-}
-
-func (f *Flag) complete(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
-	metavar, _ := pflag.UnquoteUsage(f.flag)
-	switch {
-	case strings.HasPrefix(metavar, "DIR"):
-		return nil, cobra.ShellCompDirectiveFilterDirs
-	case strings.HasPrefix(metavar, "FILE"), metavar == "PATH":
-		return nil, cobra.ShellCompDirectiveDefault
-	}
-	return f.values, cobra.ShellCompDirectiveNoFileComp
 }
 
 // bind defines a flag that stores a value only after it has passed all checks.

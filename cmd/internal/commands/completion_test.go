@@ -47,3 +47,28 @@ func TestManAndCompletion(t *testing.T) {
 	assert.Equalf(t, cli.ExitUsage, code, "completion tcsh, %s", errs)
 	assert.Contains(t, errs, "bash, zsh, fish", "completion tcsh")
 }
+
+// The variable of a flag with a computed default starts as zero, which must not pass for the default.
+func TestManualStatesTheDefaults(t *testing.T) {
+	pages, err := manPages()
+	require.NoError(t, err)
+
+	train := string(pages["dpt-train.1"])
+	assert.Regexp(t, `--seed\\fP=N\n.*\(default: 42\)\n`, train)
+	assert.Contains(t, train, `--eval-first\fP[=true|false]`)
+	for name, page := range pages {
+		assert.NotRegexp(t, `\\fP\[?=(0|false|""|)\]?\n`, string(page), name)
+	}
+}
+
+func TestCompletionOffersPathsAndTasks(t *testing.T) {
+	const filesToo = ":0\n"
+	for _, flag := range []string{"--task", "--model", "--init", "--config"} {
+		assert.Contains(t, cmdtest.MustRun(t, nil, "__complete", "train", flag, ""), filesToo, flag)
+	}
+	for _, command := range []string{"train", "eval", "predict"} {
+		assert.Contains(t, cmdtest.MustRun(t, nil, "__complete", command, "--task", ""), "\ncopa\n", command)
+	}
+	assert.Contains(t, cmdtest.MustRun(t, nil, "__complete", "sweep", "--tasks", ""), "\ncopa\n")
+	assert.NotContains(t, cmdtest.MustRun(t, nil, "__complete", "train", "--"), "`", "descriptions of the flags")
+}

@@ -77,7 +77,7 @@ func manPages() (map[string][]byte, error) {
 
 	// The page of the dpt-coord program replaces the page of "dpt coord", which has the same name.
 	for _, program := range programs() {
-		root := program.Cobra()
+		root := program.Manual()
 		escapeMarkdown(root)
 		if err := add(root); err != nil {
 			return nil, err
@@ -91,7 +91,7 @@ func escapeMarkdown(c *cobra.Command) {
 	escape := strings.NewReplacer(`*`, `\*`, `_`, `\_`, `<`, `\<`, `>`, `\>`).Replace
 	c.Use = escape(c.Use)
 	c.Long = escape(c.Long)
-	c.Flags().VisitAll(func(f *pflag.Flag) { f.Usage = escape(f.Usage) })
+	c.Flags().VisitAll(func(f *pflag.Flag) { f.Usage, f.DefValue = escape(f.Usage), escape(f.DefValue) })
 	for _, child := range c.Commands() {
 		escapeMarkdown(child)
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/resolver"
+	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model/hub"
 )
 
@@ -46,6 +47,9 @@ func BindJob(cmd *cli.Command) *Job {
 			flag := f.bind(g, s).DefaultText(s.Default).AcceptURLs(s.URLPrefix)
 			if s.Alias != "" {
 				flag.Alias(s.Alias)
+			}
+			if s.Name == "task" {
+				flag.Complete(dataset.Tasks()...)
 			}
 		}
 		if i == 0 { // The help lists the columns beside the data.
