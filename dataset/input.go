@@ -122,6 +122,24 @@ func Columns(file string, dialect Dialect) ([]string, error) {
 	return o.Names(), nil
 }
 
+// OpenDecompressed opens a file, and undoes the compression that its name indicates, if any.
+func OpenDecompressed(name string) (io.ReadCloser, error) {
+	file, err := os.Open(name)
+	if err != nil {
+		return nil, err
+	}
+
+	plain, err := rows.Decompress(file, name)
+	if err != nil {
+		file.Close()
+		return nil, setting.Errorf("%s: %w", name, err)
+	}
+	return struct {
+		io.Reader
+		io.Closer
+	}{plain, file}, nil
+}
+
 // Lines reads a stream by lines, which may end in LF, CRLF or CR.
 type Lines = rows.Lines
 

@@ -3,7 +3,6 @@ package commands
 import (
 	"context"
 	"fmt"
-	"os"
 	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
@@ -58,7 +57,7 @@ func predictCommand() *cli.Command {
 	f.bind(cmd)
 	g := cmd.Group("Task")
 	g.String(&f.task, "task", "use `TASK`: "+strings.Join(dataset.Tasks(), ", ")+", or a task config FILE.toml",
-		flags.CheckTasks).DefaultText("the adapter's task")
+		flags.CheckTasks).DefaultText("the adapter's task").Complete(dataset.Tasks()...)
 	g.String(&f.template, "template", "format rows with template `NAME`: dpt, t5, or one from the task config").
 		DefaultText("the adapter's, or as in dpt train")
 	flags.BindSourcePrefix(g, &f.sourcePrefix).DefaultText("the adapter's")
@@ -185,9 +184,9 @@ func (f *predictOptions) run(ctx context.Context, cmd *cli.Command, schema *pipe
 	name := "standard input"
 	in := std.In
 	if f.data != "" {
-		file, err := os.Open(f.data)
+		file, err := dataset.OpenDecompressed(f.data)
 		if err != nil {
-			return err
+			return explainDataError(err)
 		}
 		defer file.Close()
 		name = f.data

@@ -2,7 +2,9 @@ package commands
 
 import (
 	"bytes"
+	"compress/gzip"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -68,6 +70,24 @@ func TestPredictTakesItsInputAfterTheAdapterFlag(t *testing.T) {
 		_, _, stderr := cmdtest.Run(t, nil, predict(args...)...)
 		assert.Contains(t, stderr, "pass either RUN or --adapter", args)
 	}
+}
+
+func TestPredictReadsCompressedTexts(t *testing.T) {
+	const texts = "a text\nanother, with a comma\n"
+	var compressed strings.Builder
+	w := gzip.NewWriter(&compressed)
+	_, err := io.WriteString(w, texts)
+	require.NoError(t, errors.Join(err, w.Close()))
+
+	dir := t.TempDir()
+	run := cmdtest.WritePrompt(t, dir, "adapter.safetensors", cmdtest.NewPrompt(t))
+	predict := []string{"predict", "--task", "pairs", "--show-source", "--max-target-length", "2", run}
+	want := cmdtest.MustRun(t, strings.NewReader(texts), predict...)
+	require.Contains(t, want, "another, with a comma")
+
+	file := cmdtest.WriteFile(t, dir, "texts.txt.gz", compressed.String())
+	assert.Equal(t, want, cmdtest.MustRun(t, nil, append(predict, file)...))
+	assert.Equal(t, want, cmdtest.MustRun(t, nil, append(predict, file, "--format", "text")...))
 }
 
 func TestPredictRejectsRemarksOnlyAmongJSONLines(t *testing.T) {
