@@ -82,7 +82,7 @@ func (w *tableWriter) Write(row []string) error {
 
 func (w *tableWriter) reportChanges(stderr io.Writer) {
 	if w.changed > 0 {
-		cli.DefaultLog().Logger(stderr).Warn("put an apostrophe before cells that a spreadsheet would run as formulas",
+		cli.DefaultLog().Logger(stderr).Warn("cells that a spreadsheet would run as formulas got an apostrophe",
 			"cells", w.changed, "remedy", "for the exact text, pass the file without --format, which prints JSON Lines")
 	}
 }
