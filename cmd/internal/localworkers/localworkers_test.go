@@ -77,3 +77,9 @@ func TestKilledWorkerMayLackMemory(t *testing.T) {
 	const killed = -1
 	assert.ErrorContains(t, errorOf(killed, assert.AnError), "memory")
 }
+
+func TestWorkerThatCannotStartWasNotKilled(t *testing.T) {
+	err := run(t.Context(), []string{Command}, []string{"INVALID=\x00"}, new(testutil.Output))
+	require.ErrorAs(t, err, new(*cli.FaultyError))
+	assert.NotContains(t, err.Error(), "memory")
+}
