@@ -90,7 +90,7 @@ func (d *Dashboard) Register(handle func(pattern string, h http.Handler)) {
 	}
 
 	handle(web.ThemePattern, web.ThemeHandler())
-	serve := http.StripPrefix("/static/", http.FileServerFS(files))
+	serve := web.FileHandler("/static/", files)
 	handle("GET /static/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Cache-Control", "no-cache")
 		serve.ServeHTTP(w, r)

@@ -325,7 +325,7 @@ func TestEndpoints(t *testing.T) {
 
 // No request causes an internal error or is reflected as markup.
 func FuzzHandlers(f *testing.F) {
-	for _, path := range []string{"/", "/events", "/steps", "/figures/a.svg", "/static/../x"} {
+	for _, path := range []string{"/", "/events", "/steps", "/figures/a.svg", "/static/../x", "/static/\xec"} {
 		f.Add(path, "job=<fuzz>&after=-1&points=99999999999", false)
 		f.Add(path, "job=7&text=<fuzz>", true)
 	}

@@ -12,4 +12,4 @@ var themeFiles embed.FS
 const ThemePattern = "GET /theme/"
 
 // ThemeHandler serves the files.
-func ThemeHandler() http.Handler { return http.StripPrefix("/theme/", http.FileServerFS(themeFiles)) }
+func ThemeHandler() http.Handler { return FileHandler("/theme/", themeFiles) }
