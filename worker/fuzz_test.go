@@ -71,6 +71,11 @@ func (s *scriptedStream) Send(m *coordpb.WorkerMessage) error {
 
 func (s *scriptedStream) CloseSend() error { return nil }
 
+// sharedBackbone outlives its worker, which closes its backbone if a job has another model.
+type sharedBackbone struct{ *model.Backbone }
+
+func (sharedBackbone) Close() error { return nil }
+
 // FuzzCoordinatorMessages sends a worker arbitrary messages. The session must end with an error or
 // after Finish, without a panic, a goroutine leak or excessive allocation.
 //
@@ -192,6 +197,7 @@ func FuzzCoordinatorMessages(f *testing.F) {
 	add(0, welcome(func(w *coordpb.Welcome) { w.StepTimeoutMs = math.MaxInt64 }), good[1], good[2])
 	add(0, welcome(func(w *coordpb.Welcome) { w.Train = nil }))
 	add(0, welcome(func(w *coordpb.Welcome) { w.ModelDigest = nil }))
+	add(0, welcome(func(w *coordpb.Welcome) { w.ModelDigest = make([]byte, len(digest)) }))
 	add(0, welcome(func(w *coordpb.Welcome) { w.Train.Adapter = adapterJSON("dpt", dim, 1<<16, 1<<13) }))
 	add(0, welcome(func(w *coordpb.Welcome) { w.Train.Adapter = adapterJSON("pt", dim, 1<<23, 0) }))
 	add(0, welcome(func(w *coordpb.Welcome) { w.Train.Adapter = adapterJSON("dpt", -1, 2, 1) }))
@@ -306,8 +312,9 @@ func FuzzCoordinatorMessages(f *testing.F) {
 			Config:   Config{ID: "w", Logger: logger, Version: "v", Endpoints: endpoints.New(nil, "")},
 			hostname: "host",
 			node:     node,
-			backbone: backbone,
+			backbone: sharedBackbone{backbone},
 		}
+		defer func() { assert.NoError(t, w.closeBackbone()) }()
 
 		ctx, cancel := context.WithCancelCause(t.Context())
 		defer cancel(nil)
