@@ -97,8 +97,8 @@ This page has the usage and the flags of every command. For examples, run "dpt h
 - A flag that several commands share is described once, and every command has the flags under "Help"
   in dpt train.
 - A flag without a stated default is unset or off.
-- A MODEL is a Transformers directory, a Hugging Face Hub name such as google-t5/t5-small[@REVISION],
-  or embedded, which is a toy T5.
+- A MODEL is a Transformers directory, a Hugging Face Hub name such as
+  google-t5/t5-small[@REVISION], or embedded, which is a toy T5.
 `
 
 var (
