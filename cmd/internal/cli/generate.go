@@ -29,9 +29,20 @@ func (c *Command) registerCompletions() {
 	c.visitFlags(func(owner *Command, f *Flag) {
 		placeholder, usage := pflag.UnquoteUsage(f.flag)
 		f.flag.Usage = usage
-		complete := cobra.FixedCompletions(f.values, pathsFor(placeholder))
+		complete := func(_ *cobra.Command, _ []string, typed string) ([]string, cobra.ShellCompDirective) {
+			return continueList(typed, f.values), pathsFor(placeholder)
+		}
 		_ = owner.cobra.RegisterFlagCompletionFunc(f.flag.Name, complete) // It fails only if it is repeated.
 	})
+}
+
+// continueList returns each value after the items that have been typed, since the shell replaces the whole word.
+func continueList(typed string, values []string) (lists []string) {
+	items := typed[:strings.LastIndex(typed, ",")+1]
+	for _, value := range values {
+		lists = append(lists, items+value)
+	}
+	return lists
 }
 
 // pathsFor tells the shell which paths to offer for a placeholder.

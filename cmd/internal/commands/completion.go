@@ -15,7 +15,7 @@ func completionCommand() *cli.Command {
 	cmd.Group("Output").Choice(&only, "program", "generate the script for one program only",
 		"dpt", "dpt-coord", "dpt-worker").DefaultText("all three")
 	cmd.Examples = []cli.Example{
-		{Text: "Enable completion in bash:", Command: "source <(dpt completion bash)"},
+		{Text: "Enable completion in bash, which needs bash-completion:", Command: "source <(dpt completion bash)"},
 		{Text: "Enable completion in fish:", Command: "dpt completion fish | source"},
 	}
 

@@ -70,5 +70,6 @@ func TestCompletionOffersPathsAndTasks(t *testing.T) {
 		assert.Contains(t, cmdtest.MustRun(t, nil, "__complete", command, "--task", ""), "\ncopa\n", command)
 	}
 	assert.Contains(t, cmdtest.MustRun(t, nil, "__complete", "sweep", "--tasks", ""), "\ncopa\n")
+	assert.Contains(t, cmdtest.MustRun(t, nil, "__complete", "sweep", "--tasks", "cb,co"), "\ncb,copa\n")
 	assert.NotContains(t, cmdtest.MustRun(t, nil, "__complete", "train", "--"), "`", "descriptions of the flags")
 }

@@ -43,7 +43,7 @@ func dataPreviewCommand() *cli.Command {
 		"max-target-length", "examples",
 	}
 	cmd.Examples = []cli.Example{{Command: "dpt data preview --task reviews/reviews.toml --model ./t5-base"}}
-	cmd.Group("Examples").Int(&f.show, "examples", "show the first `N` examples", cli.AtLeast(0))
+	cmd.Group("Preview").Int(&f.show, "examples", "show the first `N` examples", cli.AtLeast(0))
 
 	jobFlags := flags.BindJob(cmd)
 	jobFlags.OnlyReads = true
