@@ -187,7 +187,7 @@ func TestUnreadableFiles(t *testing.T) {
 			`reviews.zip: invalid zip file: file name "val\n.csv"`,
 		},
 		"no gzip": {
-			map[string]string{"val.csv.gz": "x"},
+			map[string]string{"val.csv.gz": reviewsCSV},
 			"val.csv.gz: decompress",
 		},
 		"cut gzip": {

@@ -63,6 +63,9 @@ func (r *splitReader) misreadRow(o rows.Object) string {
 	if r.layout.HasRule {
 		return fmt.Sprintf("it took the line of dashes below the header of %s for an example", r.shown)
 	}
+	if r.layout.HasLongBreaks.Load() {
+		return fmt.Sprintf("it doubled the line breaks in the cells of %s, which are written as CR CR LF", r.shown)
+	}
 
 	answer := r.spec.Answer
 	if r.named.class(r.spec, o, answer, "", false); r.named.classes != nil {

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/klauspost/compress/zstd"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -88,6 +89,32 @@ func TestPredictReadsCompressedTexts(t *testing.T) {
 	file := cmdtest.WriteFile(t, dir, "texts.txt.gz", compressed.String())
 	assert.Equal(t, want, cmdtest.MustRun(t, nil, append(predict, file)...))
 	assert.Equal(t, want, cmdtest.MustRun(t, nil, append(predict, file, "--format", "text")...))
+}
+
+// A scheduler must not retry, and a failed download must not pass for a file without rows.
+func TestPredictRejectsDamagedArchives(t *testing.T) {
+	const row = `{"source": "a text"}` + "\n"
+	var gz, zst strings.Builder
+	encoder, err := zstd.NewWriter(&zst)
+	require.NoError(t, err)
+	for _, w := range []io.WriteCloser{gzip.NewWriter(&gz), encoder} {
+		_, err := io.WriteString(w, row)
+		require.NoError(t, errors.Join(err, w.Close()))
+	}
+
+	dir := t.TempDir()
+	run := cmdtest.WritePrompt(t, dir, "adapter.safetensors", cmdtest.NewPrompt(t))
+	for extension, archive := range map[string]string{".gz": gz.String(), ".zst": zst.String()} {
+		cut := archive[:len(archive)-2]
+		for _, damaged := range []string{"", archive[:1], cut, cut + "??"} {
+			for _, format := range []string{".txt", ".jsonl"} {
+				file := cmdtest.WriteFile(t, dir, "rows"+format+extension, damaged)
+				code, _, errs := cmdtest.Run(t, nil, "predict", "--task", "pairs", "--max-target-length", "1", run, file)
+				assert.Equal(t, cli.ExitPermanent, code, "%s, %d bytes", file, len(damaged))
+				assert.Contains(t, errs, "download or copy it again", "%s, %d bytes", file, len(damaged))
+			}
+		}
+	}
 }
 
 func TestPredictRejectsRemarksOnlyAmongJSONLines(t *testing.T) {

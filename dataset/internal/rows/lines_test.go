@@ -62,7 +62,7 @@ func FuzzLines(f *testing.F) {
 
 // An ending that counted twice would add an empty row after each line of a table with one column.
 func TestTableHasTheSameRowsWithEveryEnding(t *testing.T) {
-	const table = "# title\ntext\ngood\n\n\"a, b\"\nbad\n"
+	const table = "# title\ntext\ngood\n\n\"a,\nb\"\nbad\n"
 	for _, ending := range []string{"\n", "\r\n", "\r", "\r\r\n"} {
 		text := strings.ReplaceAll(table, "\n", ending)
 		for _, in := range []io.Reader{strings.NewReader(text), iotest.OneByteReader(strings.NewReader(text))} {
@@ -74,8 +74,8 @@ func TestTableHasTheSameRowsWithEveryEnding(t *testing.T) {
 				cells = append(cells, r.Cells()...)
 			}
 			require.ErrorIs(t, err, io.EOF)
-			require.Equal(t, []string{"good", "", "a, b", "bad"}, cells, "ending %q", ending)
-			require.Equal(t, 7, r.Position(), "ending %q", ending)
+			require.Equal(t, []string{"good", "", "a,\nb", "bad"}, cells, "ending %q", ending)
+			require.Equal(t, 8, r.Position(), "ending %q", ending)
 		}
 	}
 }

@@ -35,6 +35,8 @@ type scanner struct {
 type record struct {
 	text []byte
 	ends []int32 // ends holds the offset in text at which each field ends.
+
+	longBreaks []int // longBreaks holds the index of the field for each CR CR LF within quotes.
 }
 
 func (r *record) len() int { return len(r.ends) }
@@ -117,11 +119,14 @@ func (s *scanner) next(quoted bool) (byte, error) {
 			lf = true
 		case s.lf || (quoted && !s.started):
 			return c, nil
-		case s.rest[0] == '\r' && !quoted: // CR CR LF is one ending.
+		case s.rest[0] == '\r': // CR CR LF is one ending.
 			if err := s.fill(2); err != nil && !errors.Is(err, io.EOF) {
 				return 0, err
 			}
-			s.rest = bytes.TrimPrefix(s.rest, []byte("\r\n"))
+			var isLong bool
+			if s.rest, isLong = bytes.CutPrefix(s.rest, []byte("\r\n")); isLong && quoted {
+				s.longBreaks = append(s.longBreaks, s.len())
+			}
 		}
 	}
 
@@ -158,7 +163,7 @@ func quotingError(problem string) error {
 
 // scan reads the next record that is not an empty line, or returns io.EOF.
 func (s *scanner) scan() error {
-	s.text, s.ends = s.text[:0], s.ends[:0]
+	s.text, s.ends, s.longBreaks = s.text[:0], s.ends[:0], s.longBreaks[:0]
 
 	quoted := false
 	start := 0   // start is the offset of the current field in text.
