@@ -109,7 +109,8 @@ func TestPredictRejectsDamagedArchives(t *testing.T) {
 		for _, damaged := range []string{"", archive[:1], cut, cut + "??"} {
 			for _, format := range []string{".txt", ".jsonl"} {
 				file := cmdtest.WriteFile(t, dir, "rows"+format+extension, damaged)
-				code, _, errs := cmdtest.Run(t, nil, "predict", "--task", "pairs", "--max-target-length", "1", run, file)
+				args := []string{"predict", "--task", "pairs", "--max-target-length", "1", run, file}
+				code, _, errs := cmdtest.Run(t, nil, args...)
 				assert.Equal(t, cli.ExitPermanent, code, "%s, %d bytes", file, len(damaged))
 				assert.Contains(t, errs, "download or copy it again", "%s, %d bytes", file, len(damaged))
 			}
