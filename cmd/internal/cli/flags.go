@@ -26,6 +26,7 @@ type Flag struct {
 	aliases     []string
 	defaultText string
 	values      []string // values lists the shell completions.
+	isList      bool     // isList is set if the completions may follow a comma.
 	required    bool
 	private     bool   // See Private.
 	urlPrefix   string // See AcceptURLs.
@@ -47,6 +48,12 @@ func (f *Flag) DefaultText(text string) *Flag {
 func (f *Flag) Complete(values ...string) *Flag {
 	f.values = values
 	return f
+}
+
+// CompleteItems is like Complete for each item of a comma-separated list.
+func (f *Flag) CompleteItems(values ...string) *Flag {
+	f.isList = true
+	return f.Complete(values...)
 }
 
 // Alias adds an alternative name, which also works in the environment and in config files.

@@ -30,16 +30,21 @@ func (c *Command) registerCompletions() {
 		placeholder, usage := pflag.UnquoteUsage(f.flag)
 		f.flag.Usage = usage
 		complete := func(_ *cobra.Command, _ []string, typed string) ([]string, cobra.ShellCompDirective) {
-			return continueList(typed, f.values), pathsFor(placeholder)
+			return f.completions(typed), pathsFor(placeholder)
 		}
 		_ = owner.cobra.RegisterFlagCompletionFunc(f.flag.Name, complete) // It fails only if it is repeated.
 	})
 }
 
-// continueList returns each value after the items that have been typed, since the shell replaces the whole word.
-func continueList(typed string, values []string) (lists []string) {
+// completions returns the flag's values. In a list, each follows the items that have been typed, since the
+// shell replaces the whole word.
+func (f *Flag) completions(typed string) (lists []string) {
+	if !f.isList {
+		return f.values
+	}
+
 	items := typed[:strings.LastIndex(typed, ",")+1]
-	for _, value := range values {
+	for _, value := range f.values {
 		lists = append(lists, items+value)
 	}
 	return lists

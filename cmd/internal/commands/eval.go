@@ -75,7 +75,7 @@ func evalCommand() *cli.Command {
 	g := cmd.Group("Data")
 	g.String(&f.task, "task", "evaluate `TASK`: "+strings.Join(dataset.Tasks(), ", ")+
 		", a task config FILE.toml, or a "+
-		"comma-separated list", flags.CheckTasks).DefaultText("the adapter's task").Complete(dataset.Tasks()...)
+		"comma-separated list", flags.CheckTasks).DefaultText("the adapter's task").CompleteItems(dataset.Tasks()...)
 	g.String(&f.data, "data", "evaluate `PATH`: a data file, a directory, or a dataset on the hub; a directory "+
 		"holds the splits, or one subdirectory per task", flags.CheckData).DefaultText("the data of RUN or FILE.toml").
 		AcceptURLs(hub.DataPrefix)

@@ -49,7 +49,7 @@ func BindJob(cmd *cli.Command) *Job {
 				flag.Alias(s.Alias)
 			}
 			if s.Name == "task" {
-				flag.Complete(dataset.Tasks()...)
+				flag.CompleteItems(dataset.Tasks()...)
 			}
 		}
 		if i == 0 { // The help lists the columns beside the data.

@@ -21,7 +21,7 @@ func BindSourcePrefix(g *cli.Group, value *string) *cli.Flag {
 // BindMetrics adds --metrics. [MetricNames] parses its values.
 func BindMetrics(g *cli.Group, values *[]string) *cli.Flag {
 	return g.Strings(values, "metrics", "report the comma-separated `METRICS`; the choices are "+
-		strings.Join(dataset.MetricNames(), ", "), cli.NotEmpty)
+		strings.Join(dataset.MetricNames(), ", "), cli.NotEmpty).CompleteItems(dataset.MetricNames()...)
 }
 
 // MetricNames returns the names in the values of --metrics, or nil if there are none.
