@@ -63,23 +63,26 @@ func (r *splitReader) misreadRow(o rows.Object) string {
 	if r.layout.HasRule {
 		return fmt.Sprintf("it took the line of dashes below the header of %s for an example", r.shown)
 	}
-	if r.layout.HasLongBreaks.Load() {
-		return fmt.Sprintf("it doubled the line breaks in the cells of %s, which are written as CR CR LF", r.shown)
-	}
 
 	answer := r.spec.Answer
+	isLabel := func(column string) bool { return len(r.spec.Labels) > 0 && rows.SameName(column, answer) }
+	for column := range r.layout.LongEndings.Range {
+		if !isLabel(column.(string)) { // Spaces around a label never counted.
+			return fmt.Sprintf("it misread the line breaks of %s, which are written as CR CR LF", r.shown)
+		}
+	}
+
 	if r.named.class(r.spec, o, answer, "", false); r.named.classes != nil {
 		return fmt.Sprintf("it ignored the class names of %s, which number the labels differently", r.shown)
 	}
 
 	for path, kind := range r.layout.Converted {
-		isLabel := len(r.spec.Labels) > 0 && rows.SameName(path, answer)
 		isRead := rows.SameName(path, answer) || isOneOf(path, r.spec.templates[DPT].source.fields())
 		switch {
 		case !isRead:
 		case kind != rows.Decimals:
 			return fmt.Sprintf("it read the %s in column %q of %s as numbers", kind, path, r.shown)
-		case !isLabel && slices.ContainsFunc(o.Copy().Values(path), losesDigits):
+		case !isLabel(path) && slices.ContainsFunc(o.Copy().Values(path), losesDigits):
 			return fmt.Sprintf("it dropped digits of the decimals in column %q of %s", path, r.shown)
 		}
 	}

@@ -361,6 +361,7 @@ func TestInferenceAndBothSplitsShareOnePass(t *testing.T) {
 }
 
 func TestMisreadingNamesWhatEarlierReleasesGotWrong(t *testing.T) {
+	const longEndings = "it misread the line breaks of train.csv, which are written as CR CR LF"
 	types := testutil.ReadFile(t, "testdata/types_pyarrow.parquet")
 	for _, tt := range []struct{ file, data, source, want string }{
 		{"train.csv", "text,answer\na,b\n", "{text}", ""},
@@ -368,8 +369,9 @@ func TestMisreadingNamesWhatEarlierReleasesGotWrong(t *testing.T) {
 		{"train.csv", "text|answer\n---|---\na|b\n", "{text}",
 			"it took the line of dashes below the header of train.csv for an example"},
 		{"train.csv", "text,answer,notes\r\r\n\"a\r\nb\",c,\"d\r\r\ne\"\r\r\n", "{text}", ""},
-		{"train.csv", "text,answer\r\r\n\"a\r\r\nb\",c\r\r\n", "{text}",
-			"it doubled the line breaks in the cells of train.csv, which are written as CR CR LF"},
+		{"train.csv", "text,answer\r\r\n\"a\r\r\nb\",c\r\r\n", "{text}", longEndings},
+		{"train.csv", "text,answer\r\r\n\"a\rb\",c\r\r\n", "{text}", longEndings},
+		{"train.csv", "answer,text\r\nc,a\r\r\n", "{text}", longEndings},
 		{"train.csv", "text,answer,SPLIT\na,b,train\nc,d,test\n", "{text}",
 			`it trained on the rows of train.csv that column "SPLIT" holds out`},
 		{"train.parquet", string(types), "{category}", ""},
@@ -382,6 +384,15 @@ func TestMisreadingNamesWhatEarlierReleasesGotWrong(t *testing.T) {
 		require.NoError(t, err)
 		assert.Equal(t, tt.want, got)
 	}
+}
+
+func TestLongEndingAfterALabelWasNeverMisread(t *testing.T) {
+	fsys := fstest.MapFS{"train.csv": {Data: []byte("text,label\r\na,yes\r\nb,no\r\r\n")}}
+	d, err := InferConfig(fsys, TaskConfig{Name: "x", Source: "{text}", Answer: "label"}, Inference{Classify: true})
+	require.NoError(t, err)
+	cause, err := Misreading(fsys, must(NewTask(d)), splitTrain)
+	require.NoError(t, err)
+	assert.Empty(t, cause)
 }
 
 func TestEveryFormatLimitsItsRows(t *testing.T) {

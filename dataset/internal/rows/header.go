@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -22,7 +23,12 @@ type header struct {
 	lines  int // lines counts the lines above it.
 	titles int // titles counts those of them that have text.
 	offset int // offset is its position in bytes.
+
+	isFenced bool // isFenced is set if one of the lines above it is a code fence.
 }
+
+// codeFence matches the lines that Markdown puts around a table. A spreadsheet adds delimiters to them.
+var codeFence = regexp.MustCompile("^\\s*(`{3,}|~{3,})(csv|tsv|txt|text|plaintext)?[\\s,;]*$")
 
 // findHeader returns the line that names the most fields, and consumes the lines above it. If no line
 // names one, or the dialect names the columns, that is the first line with text.
@@ -63,6 +69,7 @@ func (opt Options) findHeader(r *bufio.Reader, format string) (header, error) {
 		offset = next
 	}
 
+	best.isFenced = slices.ContainsFunc(above[:best.lines], codeFence.Match)
 	_, err := r.Discard(best.offset)
 	return best, err
 }

@@ -79,3 +79,22 @@ func TestTableHasTheSameRowsWithEveryEnding(t *testing.T) {
 		}
 	}
 }
+
+// A file has several kinds of ending if another program has appended rows to it.
+func TestTableMayMixTheEndingsWithLF(t *testing.T) {
+	endings := []string{"\n", "\r\n", "\r\r\n"}
+	for _, first := range endings {
+		for _, later := range endings {
+			text := "text" + first + strings.ReplaceAll("a\n\"b\nc\"\nd\re\n\"f\rg\"\n", "\n", later)
+			r, err := OpenTable(strings.NewReader(text), ".csv", Options{Fields: []string{"text"}, MaxRow: MaxRow})
+			require.NoError(t, err)
+
+			var cells []string
+			for _, err = r.Next(); err == nil; _, err = r.Next() {
+				cells = append(cells, r.Cells()...)
+			}
+			require.ErrorIs(t, err, io.EOF)
+			require.Equal(t, []string{"a", "b\nc", "d\re", "f\rg"}, cells, "%q", text)
+		}
+	}
+}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 
 	"github.com/dptune/dpt/internal/setting"
 )
@@ -24,9 +25,8 @@ type scanner struct {
 	maxRow  int
 	special [256]bool // special marks the bytes that may end a run of plain text.
 
-	lines, start int  // lines counts the line endings read; start is the last record's line.
-	lf           bool // lf is set if the first record ended in LF, so that a lone CR is text.
-	started      bool
+	lines, start int    // lines counts the line endings read; start is the last record's line.
+	firstEnding  string // firstEnding is that of the first record. If it has an LF, a lone CR is text.
 
 	record
 }
@@ -36,7 +36,7 @@ type record struct {
 	text []byte
 	ends []int32 // ends holds the offset in text at which each field ends.
 
-	longBreaks []int // longBreaks holds the index of the field for each CR CR LF within quotes.
+	misread []int // misread holds the indices of the fields that are listed in Layout.LongEndings.
 }
 
 func (r *record) len() int { return len(r.ends) }
@@ -107,36 +107,50 @@ func (s *scanner) next(quoted bool) (byte, error) {
 		return c, nil
 	}
 
-	lf := c == '\n'
-	if !lf {
-		err := s.fill(1)
-		switch {
-		case errors.Is(err, io.EOF):
-		case err != nil:
+	ending := "\n"
+	if c == '\r' {
+		var err error
+		if ending, err = s.endingFromCR(); err != nil {
 			return 0, err
-		case s.rest[0] == '\n':
-			s.rest = s.rest[1:]
-			lf = true
-		case s.lf || (quoted && !s.started):
-			return c, nil
-		case s.rest[0] == '\r': // CR CR LF is one ending.
-			if err := s.fill(2); err != nil && !errors.Is(err, io.EOF) {
-				return 0, err
-			}
-			var isLong bool
-			if s.rest, isLong = bytes.CutPrefix(s.rest, []byte("\r\n")); isLong && quoted {
-				s.longBreaks = append(s.longBreaks, s.len())
-			}
 		}
 	}
 
-	if !s.started && !quoted {
-		s.started = true
-		s.lf = lf
+	mayBeText := strings.HasSuffix(s.firstEnding, "\n") || (quoted && s.firstEnding == "")
+	if ending == "\r" && len(s.rest) > 0 && mayBeText {
+		if s.firstEnding == longEnding {
+			s.misread = append(s.misread, s.len())
+		}
+		return c, nil
+	}
+
+	if s.firstEnding == "" && !quoted {
+		s.firstEnding = ending
+	}
+	if ending == longEnding && (quoted || s.firstEnding != longEnding) {
+		s.misread = append(s.misread, s.len())
 	}
 
 	s.lines++
 	return '\n', nil
+}
+
+// endingFromCR consumes the rest of the line ending whose first CR has been read, and returns the ending.
+func (s *scanner) endingFromCR() (string, error) {
+	err := s.fill(1)
+	if err == nil && s.rest[0] == '\r' {
+		err = s.fill(2)
+	}
+	if err != nil && !errors.Is(err, io.EOF) {
+		return "", err
+	}
+
+	for _, ending := range []string{"\r\n", longEnding} {
+		if rest, ok := bytes.CutPrefix(s.rest, []byte(ending[1:])); ok {
+			s.rest = rest
+			return ending, nil
+		}
+	}
+	return "\r", nil
 }
 
 // copyPlain adds the bytes before the next special one to the record, and returns their number.
@@ -163,7 +177,7 @@ func quotingError(problem string) error {
 
 // scan reads the next record that is not an empty line, or returns io.EOF.
 func (s *scanner) scan() error {
-	s.text, s.ends, s.longBreaks = s.text[:0], s.ends[:0], s.longBreaks[:0]
+	s.text, s.ends, s.misread = s.text[:0], s.ends[:0], s.misread[:0]
 
 	quoted := false
 	start := 0   // start is the offset of the current field in text.

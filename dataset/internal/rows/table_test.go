@@ -1,6 +1,7 @@
 package rows
 
 import (
+	"io"
 	"strings"
 	"testing"
 
@@ -16,19 +17,30 @@ func TestUnclosedQuote(t *testing.T) {
 	assert.ErrorContains(t, err, "longer than 1000 bytes", "want one about the length of the row")
 }
 
-// The opening fence passes for a title, so the closing one would be a row that omits its last column.
-func TestClosingCodeFenceIsNoRow(t *testing.T) {
-	const table = "text,label\n```,code\n```\n"
-	for title, want := range map[string]string{"```csv\n": "code fence", "": ""} {
-		r, err := OpenTable(strings.NewReader(title+table), ".csv", Options{Fields: []string{"text"}, MaxRow: MaxRow})
-		require.NoError(t, err)
+// firstError reads a table with the field "text" until it fails or ends.
+func firstError(table string, columns ...string) error {
+	opt := Options{Dialect: Dialect{Columns: columns}, Fields: []string{"text"}, MaxRow: MaxRow}
+	r, err := OpenTable(strings.NewReader(table), ".csv", opt)
+	for err == nil {
 		_, err = r.Next()
-		require.NoError(t, err)
-
-		if _, err = r.Next(); want == "" {
-			assert.NoError(t, err)
-		} else {
-			assert.ErrorContains(t, err, want)
-		}
 	}
+	return err
+}
+
+func TestCodeFenceIsNoRow(t *testing.T) {
+	for _, table := range []string{
+		"```csv\ntext,label\n```,code\n```\n",
+		"Here it is:\n\n  ````\ntext,label\na,b\n  ```` \n",
+		"~~~\ntext,label\na,b\n~~~\n",
+		"```csv,\ntext,label\na,b\n```,\n",
+		"```csv\ntext\na\n```\n",
+	} {
+		assert.ErrorContains(t, firstError(table), "code fence", table)
+	}
+	assert.ErrorContains(t, firstError("```csv\na,b\n```\n", "text", "label"), "line 1 opens a code fence")
+
+	for _, table := range []string{"text,label\n```,code\n```\n", "# title\ntext\n```\n"} {
+		assert.ErrorIs(t, firstError(table), io.EOF, table)
+	}
+	assert.ErrorIs(t, firstError("```,code\n", "text", "label"), io.EOF)
 }
