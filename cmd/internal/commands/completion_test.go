@@ -72,7 +72,9 @@ func TestCompletionOffersPathsAndTasks(t *testing.T) {
 	assert.Contains(t, cmdtest.MustRun(t, nil, "__complete", "sweep", "--tasks", ""), "\ncopa\n")
 	assert.Contains(t, cmdtest.MustRun(t, nil, "__complete", "sweep", "--tasks", "cb,co"), "\ncb,copa\n")
 	assert.Contains(t, cmdtest.MustRun(t, nil, "__complete", "sweep", "--methods", "lora,d"), "lora,dpt\n")
-	assert.Contains(t, cmdtest.MustRun(t, nil, "__complete", "eval", "--metrics", "f1,a"), "f1,accuracy\n")
+	for _, command := range []string{"train", "eval"} {
+		assert.Contains(t, cmdtest.MustRun(t, nil, "__complete", command, "--metrics", "f1,a"), "f1,accuracy\n")
+	}
 	assert.NotContains(t, cmdtest.MustRun(t, nil, "__complete", "train", "--method", "lora,d"), "lora,dpt")
 	assert.NotContains(t, cmdtest.MustRun(t, nil, "__complete", "train", "--"), "`", "descriptions of the flags")
 }

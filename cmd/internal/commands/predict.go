@@ -57,7 +57,7 @@ func predictCommand() *cli.Command {
 	f.bind(cmd)
 	g := cmd.Group("Task")
 	g.String(&f.task, "task", "use `TASK`: "+strings.Join(dataset.Tasks(), ", ")+", or a task config FILE.toml",
-		flags.CheckTasks).DefaultText("the adapter's task").CompleteItems(dataset.Tasks()...)
+		flags.CheckTasks).DefaultText("the adapter's task").Complete(dataset.Tasks()...)
 	g.String(&f.template, "template", "format rows with template `NAME`: dpt, t5, or one from the task config").
 		DefaultText("the adapter's, or as in dpt train")
 	flags.BindSourcePrefix(g, &f.sourcePrefix).DefaultText("the adapter's")

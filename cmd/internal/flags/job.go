@@ -48,8 +48,11 @@ func BindJob(cmd *cli.Command) *Job {
 			if s.Alias != "" {
 				flag.Alias(s.Alias)
 			}
-			if s.Name == "task" {
+			switch s.Name {
+			case "task":
 				flag.CompleteItems(dataset.Tasks()...)
+			case "metrics":
+				flag.CompleteItems(dataset.MetricNames()...)
 			}
 		}
 		if i == 0 { // The help lists the columns beside the data.
