@@ -24,11 +24,19 @@ type header struct {
 	titles int // titles counts those of them that have text.
 	offset int // offset is its position in bytes.
 
-	isFenced bool // isFenced is set if one of the lines above it is a code fence.
+	fence string // fence is the marker of a code fence that opens above it, if any.
 }
 
-// codeFence matches the lines that Markdown puts around a table. A spreadsheet adds delimiters to them.
-var codeFence = regexp.MustCompile("^\\s*(`{3,}|~{3,})(csv|tsv|txt|text|plaintext)?[\\s,;]*$")
+var fenceLine = regexp.MustCompile("^\\s*(`{3,}|~{3,})[^`,;\t]*[\\s,;]*$")
+
+// fenceMarker returns the backticks or tildes with which a line opens a code fence of Markdown, or "".
+// A spreadsheet may have added delimiters to the line.
+func fenceMarker(line []byte) string {
+	if match := fenceLine.FindSubmatch(line); match != nil {
+		return string(match[1])
+	}
+	return ""
+}
 
 // findHeader returns the line that names the most fields, and consumes the lines above it. If no line
 // names one, or the dialect names the columns, that is the first line with text.
@@ -69,7 +77,9 @@ func (opt Options) findHeader(r *bufio.Reader, format string) (header, error) {
 		offset = next
 	}
 
-	best.isFenced = slices.ContainsFunc(above[:best.lines], codeFence.Match)
+	for _, line := range above[:best.lines] {
+		best.fence = cmp.Or(fenceMarker(line), best.fence)
+	}
 	_, err := r.Discard(best.offset)
 	return best, err
 }

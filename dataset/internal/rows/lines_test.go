@@ -85,16 +85,26 @@ func TestTableMayMixTheEndingsWithLF(t *testing.T) {
 	endings := []string{"\n", "\r\n", "\r\r\n"}
 	for _, first := range endings {
 		for _, later := range endings {
-			text := "text" + first + strings.ReplaceAll("a\n\"b\nc\"\nd\re\n\"f\rg\"\n", "\n", later)
-			r, err := OpenTable(strings.NewReader(text), ".csv", Options{Fields: []string{"text"}, MaxRow: MaxRow})
-			require.NoError(t, err)
-
-			var cells []string
-			for _, err = r.Next(); err == nil; _, err = r.Next() {
-				cells = append(cells, r.Cells()...)
-			}
-			require.ErrorIs(t, err, io.EOF)
-			require.Equal(t, []string{"a", "b\nc", "d\re", "f\rg"}, cells, "%q", text)
+			text := "text" + first + strings.ReplaceAll("a\n\"b\nc\"\n\"d\re\"\n", "\n", later)
+			require.Equal(t, []string{"a", "b\nc", "d\re"}, readCells(t, text), "%q", text)
 		}
 	}
+}
+
+func TestUnquotedCRIsTextOnlyAfterLFOrCRLF(t *testing.T) {
+	for first, want := range map[string][]string{
+		"\n": {"a\rb"}, "\r\n": {"a\rb"}, "\r": {"a", "b"}, "\r\r\n": {"a", "b"},
+	} {
+		require.Equal(t, want, readCells(t, "text"+first+"a\rb\r"), "%q", first)
+	}
+}
+
+func readCells(t *testing.T, table string) (cells []string) {
+	r, err := OpenTable(strings.NewReader(table), ".csv", Options{Fields: []string{"text"}, MaxRow: MaxRow})
+	require.NoError(t, err)
+	for _, err = r.Next(); err == nil; _, err = r.Next() {
+		cells = append(cells, r.Cells()...)
+	}
+	require.ErrorIs(t, err, io.EOF)
+	return cells
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strings"
 
 	"github.com/dptune/dpt/internal/setting"
 )
@@ -26,7 +25,7 @@ type scanner struct {
 	special [256]bool // special marks the bytes that may end a run of plain text.
 
 	lines, start int    // lines counts the line endings read; start is the last record's line.
-	firstEnding  string // firstEnding is that of the first record. If it has an LF, a lone CR is text.
+	firstEnding  string // firstEnding is that of the first record. It decides whether a lone CR is text.
 
 	record
 }
@@ -115,7 +114,8 @@ func (s *scanner) next(quoted bool) (byte, error) {
 		}
 	}
 
-	mayBeText := strings.HasSuffix(s.firstEnding, "\n") || (quoted && s.firstEnding == "")
+	// Python's csv, which writes the long ending, quotes every cell that has a CR.
+	mayBeText := s.firstEnding == "\n" || s.firstEnding == "\r\n" || (quoted && s.firstEnding != "\r")
 	if ending == "\r" && len(s.rest) > 0 && mayBeText {
 		if s.firstEnding == longEnding {
 			s.misread = append(s.misread, s.len())

@@ -31,6 +31,7 @@ func TestCodeFenceIsNoRow(t *testing.T) {
 	for _, table := range []string{
 		"```csv\ntext,label\n```,code\n```\n",
 		"Here it is:\n\n  ````\ntext,label\na,b\n  ```` \n",
+		"``` CSV title=\"a.csv\"\ntext,label\na,b\n```\n",
 		"~~~\ntext,label\na,b\n~~~\n",
 		"```csv,\ntext,label\na,b\n```,\n",
 		"```csv\ntext\na\n```\n",
@@ -39,8 +40,13 @@ func TestCodeFenceIsNoRow(t *testing.T) {
 	}
 	assert.ErrorContains(t, firstError("```csv\na,b\n```\n", "text", "label"), "line 1 opens a code fence")
 
-	for _, table := range []string{"text,label\n```,code\n```\n", "# title\ntext\n```\n"} {
+	for _, table := range []string{
+		"text,label\n```,code\n```\n",
+		"# title\ntext\n```\n",
+		"Report\n~~~~~~\n\ntext,label\n~~~,text\n~~~\n",
+	} {
 		assert.ErrorIs(t, firstError(table), io.EOF, table)
 	}
 	assert.ErrorIs(t, firstError("```,code\n", "text", "label"), io.EOF)
+	assert.ErrorIs(t, firstError("~~~ great ~~~\n", "text"), io.EOF)
 }
