@@ -369,8 +369,8 @@ func decodeUints(dec *json.Decoder) ([]uint64, error) {
 	return out, err
 }
 
-// noEOF replaces a bare end of input with a descriptive error. It has the words of the error that
-// the decoder itself returns since Go 1.27, so that the message is the same with every release.
+// noEOF replaces a bare end of input with a descriptive error. It has the words that the decoder
+// uses if the input ends elsewhere.
 func noEOF(err error) error {
 	if err == io.EOF || err == io.ErrUnexpectedEOF {
 		return errors.New("unexpected end of JSON input")

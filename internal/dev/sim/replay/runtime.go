@@ -3,7 +3,6 @@ package main
 import (
 	"encoding/json"
 	"fmt"
-	gobuild "go/build"
 	"maps"
 	"os"
 	"os/exec"
@@ -32,7 +31,10 @@ var edits = map[string][]change{
 	"rand.go": {
 		{"func rand() uint64 {\n", "func rand() uint64 { if simulating() { return simulatedRand(0) }\n"},
 		{"func maps_rand() uint64 {\n", "func maps_rand() uint64 { if simulating() { return simulatedRand(1) }\n"},
-		threadSeed(),
+		{ // A new thread must not draw a number from the seeded stream.
+			"\tmp.cheaprand = uint32(rand())\n\tmp.cheaprand64 = rand()\n",
+			"\tmp.cheaprand = uint32(bootstrapRand())\n\tmp.cheaprand64 = bootstrapRand()\n",
+		},
 		{"\tglobalRand.state.Init(*seed)\n", "\tclear(seed[:]); globalRand.state.Init(*seed)\n"},
 	},
 	"select.go": {
@@ -85,18 +87,6 @@ var edits = map[string][]change{
 		{"\nfunc lockOSThread() {\n", "\nfunc lockOSThread() { if simulating() { return }\n"},
 		{"\nfunc unlockOSThread() {\n", "\nfunc unlockOSThread() { if simulating() { return }\n"},
 	},
-}
-
-// threadSeed returns the change that keeps a new thread from drawing a number from the seeded
-// stream. Go 1.27 split the thread's state in two.
-func threadSeed() change {
-	if slices.Contains(gobuild.Default.ReleaseTags, "go1.27") {
-		return change{
-			"\tmp.cheaprand = uint32(rand())\n\tmp.cheaprand64 = rand()\n",
-			"\tmp.cheaprand = uint32(bootstrapRand())\n\tmp.cheaprand64 = bootstrapRand()\n",
-		}
-	}
-	return change{"\tmp.cheaprand = rand()\n", "\tmp.cheaprand = bootstrapRand()\n"}
 }
 
 // addition is appended to rand.go. It declares no variables, which would shift the symbol indexes
