@@ -50,22 +50,3 @@ jobs:
         with:
           go-version-file: go.mod
       - run: make chaos
-
-  oldest-gcc:
-    runs-on: ubuntu-latest
-    timeout-minutes: 60
-    steps:
-      - uses: actions/checkout@v5
-        with:
-          persist-credentials: false
-      - uses: actions/setup-go@v6
-        with:
-          go-version-file: go.mod
-      - uses: mamba-org/setup-micromamba@v2
-      - run: micromamba create --yes --prefix "$PWD/bin/gcc" --channel conda-forge gcc_impl_linux-64=8.5 sysroot_linux-64=2.17
-      - name: Check the demo and the kernels' digests
-        env:
-          CC: ${{ github.workspace }}/bin/gcc/bin/x86_64-conda-linux-gnu-gcc
-        run: |
-          make demo
-          go test -vet=off -trimpath -gcflags=all=-dwarf=false ./model/engine/cpu

@@ -11,7 +11,7 @@ permissions:
 # go.mod names the oldest supported Go, which lacks security fixes, so releases take the newest patch.
 # They use no cache, because a less trusted workflow could have written it.
 env:
-  GO_VERSION: 1.26.x
+  GO_VERSION: 1.27.x
 
 jobs:
   suites:
@@ -57,7 +57,7 @@ jobs:
         run: |
           echo "VERSION=${GITHUB_REF_NAME#v}" >>"$GITHUB_ENV"
           echo "IMAGE=ghcr.io/${GITHUB_REPOSITORY,,}" >>"$GITHUB_ENV"
-      - run: sudo apt-get update && sudo apt-get install --yes crossbuild-essential-arm64
+      - uses: mamba-org/setup-micromamba@v2
       - run: make release MACOS_PROGRAM=bin/macos/dpt
       - run: make images
       - name: Scan the programs of the archives and the images

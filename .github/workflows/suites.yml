@@ -67,6 +67,14 @@ jobs:
 
       - if: runner.os == 'Linux'
         uses: mamba-org/setup-micromamba@v2
+      - if: runner.os == 'Linux'
+        name: Install GCC 16
+        run: |
+          micromamba create --yes --prefix "$RUNNER_TEMP/gcc" --channel conda-forge gcc=16 gxx=16
+          echo "$RUNNER_TEMP/gcc/bin" >>"$GITHUB_PATH"
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
       # In a user namespace, root could not read the runner's files, so this suite runs without sudo.
       - if: matrix.suite == 'readme-test manifests'
         run: |

@@ -6,7 +6,7 @@
 #
 # The targets are cpu, the default, and gpu for NVIDIA GPUs. The images contain only the program
 # and its libraries, without a shell or package manager.
-FROM golang:1.26-bookworm AS source
+FROM golang:1.27-trixie AS source
 WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download

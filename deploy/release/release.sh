@@ -1,12 +1,11 @@
 #!/usr/bin/env bash
 # Build archives, wheels and Debian packages for amd64 and arm64, an SBOM and checksums in dist/.
-# "make release" runs it and sets its variables. It needs Python with pip, and GCC for both
-# architectures (Debian: crossbuild-essential-arm64). If MACOS_PROGRAM names the output of
-# "make release-macos", that gets an archive and a wheel too.
+# "make release" runs it, sets its variables and provides the compilers. It needs Python with pip. If
+# MACOS_PROGRAM names the output of "make release-macos", that gets an archive and a wheel too.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
-NFPM=github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.48.0
+NFPM=github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.49.1
 CYCLONEDX=github.com/CycloneDX/cyclonedx-gomod/cmd/cyclonedx-gomod@v1.10.0
 
 cli=github.com/dptune/dpt/cmd/internal/cli
@@ -19,13 +18,11 @@ DEB_VERSION=${VERSION#v}
 [[ $DEB_VERSION == [0-9]*.* ]] || DEB_VERSION=0.0.0~$DEB_VERSION
 export VERSION DEB_VERSION
 
-declare -A compilers=([amd64]=x86_64-linux-gnu-gcc [arm64]=aarch64-linux-gnu-gcc)
-for program in "${compilers[@]}" python3; do
-  if ! command -v "$program" >/dev/null; then
-    echo "release: $program is not on PATH; install it, or run \"make dist\" for this machine alone" >&2
-    exit 1
-  fi
-done
+if ! command -v python3 >/dev/null; then
+  echo 'release: python3 is not on PATH; install it, or run "make dist" for this machine alone' >&2
+  exit 1
+fi
+declare -A compilers=([amd64]=x86_64-conda-linux-gnu-gcc [arm64]=aarch64-conda-linux-gnu-gcc)
 . deploy/release/archive.sh
 
 # Manual pages and completions are architecture-independent, so the host binary generates them.
@@ -49,7 +46,7 @@ for arch in amd64 arm64; do
   echo "release: $name"
   mkdir -p "dist/$name/bin"
   (
-    export CC=${compilers[$arch]}
+    export PATH=$PWD/bin/gcc/$arch/bin:$PATH CC=${compilers[$arch]}
     dist/toolkit -o "bin/cuda/$arch"
     . "bin/cuda/$arch/env"
     # gorgonia.org/cu adds the amd64 library directory to every link, which the arm64 linker skips.
@@ -60,6 +57,10 @@ for arch in amd64 arm64; do
   # The program must start without NVIDIA's libraries, so it may link only to glibc.
   if readelf --dynamic "dist/$name/bin/dpt" | grep NEEDED | grep -vE '\[(lib(c|m|dl|pthread|resolv)\.so|ld-linux)'; then
     echo "release: $name links to the libraries above, want only glibc" >&2
+    exit 1
+  fi
+  if readelf --dynamic "dist/$name/bin/dpt" | grep -E 'R(UN)?PATH'; then
+    echo "release: $name would load libraries from the directories above" >&2
     exit 1
   fi
   archive "$name"

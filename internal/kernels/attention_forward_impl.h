@@ -38,7 +38,7 @@ INLINE void forward_softmax(const attn_head *h, const attn_memory *x, const attn
 
 	for (long r = 0; r < b->rows; r++) {
 		long i = b->first + r;
-		uint16_t *p_bf16 = paired ? x->bf16 + r * x->ld : NULL;
+		uint16_t *p_bf16 = paired ? x->bf16 + r * x->ld : nullptr;
 		partial[r] = softmax_forward(x->s + r * x->ld, p_bf16, bias_row(h, x->bias, i), row_max[r], visible_keys(h, i),
 		                             b->padded_keys, paired, biased);
 	}

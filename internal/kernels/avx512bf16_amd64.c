@@ -4,15 +4,6 @@
 
 // This file defines two tables, which share all kernels but their matmuls: one for AVX-512 BF16, and
 // one for the CPUs that also have AMX.
-//
-// GCC 10 and Clang 9 added AVX-512 BF16. With an older compiler both tables are empty, and such CPUs
-// use the AVX-512 kernels.
-#if defined(__clang__) ? __clang_major__ < 9 : __GNUC__ < 10
-
-const dpt_kernels dpt_kernels_avx512bf16 = {0};
-const dpt_kernels dpt_kernels_amx = {0};
-
-#else
 
 #include <immintrin.h>
 #include <math.h>
@@ -32,5 +23,3 @@ const dpt_kernels dpt_kernels_amx = {0};
 #include "kernels_impl.h"
 
 #include "target_end.h"
-
-#endif

@@ -4,7 +4,7 @@
 // it loads. Here a word holds two adjacent columns of one row. A panel has NR words per row, as in
 // float32.
 
-_Static_assert(DPT_BY_ROWS_PANEL == 2 * NR, "a row of a panel must have NR words");
+static_assert(DPT_BY_ROWS_PANEL == 2 * NR, "a row of a panel must have NR words");
 
 #define EVEN_LANE(j, s) (2 * (j) + (s))
 #define MERGED_LANE(j, s) ((s) + (j) / 2 + (j) % 2 * VL)

@@ -8,7 +8,7 @@
 		From from; \
 		To to; \
 	}
-#define BITS(T, x) (((PUN(__typeof__(x), T)){x}).to)
+#define BITS(T, x) (((PUN(typeof(x), T)){x}).to)
 
 // sqrtv is correctly rounded. A loop over sqrt would not be vectorized, because of errno.
 INLINE vf sqrtv(vf x) {

@@ -9,8 +9,8 @@ INLINE void dot_pairs(vf *sum, const vf *a, const vf *b) {
 	*sum = (vf)_mm512_dpbf16_ps((__m512)*sum, (__m512bh)*a, (__m512bh)*b);
 }
 
-// The AMX instructions are written as machine code. Their intrinsics need GCC 11, and do not tell GCC
-// 12 that they access memory. Their mnemonics need binutils 2.36, which a newer compiler does not
+// The AMX instructions are written as machine code. Their intrinsics do not tell every compiler
+// that they access memory. Their mnemonics need binutils 2.36, which a newer compiler does not
 // guarantee. "make cross-test" checks these bytes with a disassembler.
 //
 // The compiler knows nothing of the tile registers, but keeps volatile statements in order. Tile

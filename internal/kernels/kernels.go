@@ -4,7 +4,7 @@ package kernels
 
 // // In ISO mode, GCC does not contract a*b+c into a fused multiply-add. Debug information would
 // // slow the compilation of the unrolled kernels considerably.
-// #cgo CFLAGS: -std=c11 -O3 -g0 -Wall
+// #cgo CFLAGS: -std=c23 -O3 -g0 -Wall
 // #include "kernels.h"
 // extern const dpt_kernels dpt_kernels_baseline;
 //

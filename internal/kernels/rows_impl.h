@@ -135,7 +135,7 @@ INLINE vf keep_positive(const uint8_t *bits, long j, vf v) {
 // y = max(x, 0), and NaN for NaN.
 INLINE void relu(const dpt_rows *a, long i) {
 	row x = at(&a->x, i, 0), y = at(&a->y, i, 0);
-	uint8_t *bits = a->bits.p ? a->bits.p + i * a->bits.ld : NULL;
+	uint8_t *bits = a->bits.p ? a->bits.p + i * a->bits.ld : nullptr;
 	EACH(a->cols) {
 		vf v = load(x, j, m);
 		if (bits) store_positive(bits, j, v);

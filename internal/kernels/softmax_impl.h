@@ -48,7 +48,7 @@ NOINLINE vf reduce_rows(const vf *v, long n, const reduction op) {
 	return (vf)t[0];
 }
 
-// lanewise_max returns the lanewise maximum of n scores plus their bias, which may be NULL.
+// lanewise_max returns the lanewise maximum of n scores plus their bias, which may be nullptr.
 INLINE vf lanewise_max(const float *s, const float *bias, long n) {
 	vf max = splat(-INFINITY);
 	long full = n / VL * VL;

@@ -2,10 +2,13 @@
 # Check the known answers and the training digest with GCC and Clang: natively on every instruction
 # set of this x86-64 CPU, as generic 16-lane vectors, and on NEON under qemu-user. Also run the tests
 # of bfloat16 on each set of kernels.
-# Debian packages: clang, gcc-aarch64-linux-gnu, libc6-dev-arm64-cross and qemu-user.
+# "make cross-test" runs it, and provides GCC for arm64. Debian packages: clang-22 and qemu-user.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")"
-export CGO_ENABLED=1 QEMU_LD_PREFIX=/usr/aarch64-linux-gnu
+arm64=aarch64-conda-linux-gnu
+toolchain=$(realpath ../../../bin/gcc/arm64)
+PATH+=:$toolchain/bin
+export CGO_ENABLED=1 QEMU_LD_PREFIX=$toolchain/$arm64/sysroot
 go=${GO:-go}
 
 check() {
@@ -23,11 +26,11 @@ check_worker() {
 CC=gcc check -exec 'env GODEBUG=cpu.avx512f=off' # The prompt graphs use only the widest vectors.
 CC=gcc check_worker -exec 'env GODEBUG=cpu.avx512f=off'
 CC=gcc check -tags generic16
-CC=clang check -tags generic16
+CC=clang-22 check -tags generic16
 CC=gcc ./bf16-test.sh
 export GOARCH=arm64
-CC='clang --target=aarch64-linux-gnu' check -exec qemu-aarch64
-export CC=aarch64-linux-gnu-gcc
+CC="clang-22 --target=$arm64 '--gcc-toolchain=$toolchain' '--sysroot=$QEMU_LD_PREFIX'" check -exec qemu-aarch64
+export CC=$arm64-gcc
 check -exec qemu-aarch64
 check_worker -exec qemu-aarch64
 

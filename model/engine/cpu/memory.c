@@ -15,8 +15,8 @@ void *dpt_alloc(size_t n) {
 	if (n < HUGE) return aligned_alloc(64, (n + 63) / 64 * 64 + 64);
 	// Map extra memory, then unmap the ends to align to huge pages.
 	size_t size = whole(n);
-	char *p = mmap(NULL, size + HUGE, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
-	if (p == MAP_FAILED) return NULL;
+	char *p = mmap(nullptr, size + HUGE, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+	if (p == MAP_FAILED) return nullptr;
 	size_t skip = (HUGE - (uintptr_t)p % HUGE) % HUGE;
 	if (skip) munmap(p, skip);
 	p += skip;

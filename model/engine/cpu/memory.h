@@ -5,10 +5,10 @@
 
 #include <stddef.h>
 
-// dpt_alloc returns n bytes aligned to 64, or NULL. Large blocks use mmap with huge pages, so
+// dpt_alloc returns n bytes aligned to 64, or nullptr. Large blocks use mmap with huge pages, so
 // freeing them returns memory to the OS.
 void *dpt_alloc(size_t n);
-// dpt_free frees the n bytes at p, which may be NULL.
+// dpt_free frees the n bytes at p, which may be nullptr.
 void dpt_free(void *p, size_t n);
 
 #endif

@@ -30,7 +30,7 @@ var sources embed.FS
 
 // flags apply to all files. They assume an amd64 processor from 2013 or later.
 var flags = []string{
-	"-std=c++17", "-O3", "-fPIC", "-fvisibility=hidden", "-fno-math-errno", "-fno-trapping-math", "-pthread",
+	"-std=c++23", "-O3", "-fPIC", "-fvisibility=hidden", "-fno-math-errno", "-fno-trapping-math", "-pthread",
 }
 
 // driverFlags make the translated kernels round and wrap around like a GPU.

@@ -2,6 +2,7 @@
 
 package main
 
+// #cgo CFLAGS: -std=c23
 // #cgo LDFLAGS: -ldl
 // #include <stdlib.h>
 // #include "nvrtc.h"

@@ -2,6 +2,7 @@
 
 package driver
 
+// #cgo CFLAGS: -std=c23
 // #cgo LDFLAGS: -lcuda -ldl
 // #include <stdlib.h>
 // #include <cuda.h>

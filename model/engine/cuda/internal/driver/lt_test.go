@@ -60,7 +60,7 @@ func TestDeclarations(t *testing.T) {
 	require.NotEmpty(t, dirs, "DPT_TEST_CUDA_INCLUDE is not set; run make gpu-test, which downloads NVIDIA's headers")
 
 	for _, dir := range dirs {
-		c := exec.Command("g++", "-std=c++17", "-fsyntax-only", "-x", "c++", "-I.",
+		c := exec.Command("g++", "-std=c++23", "-fsyntax-only", "-x", "c++", "-I.",
 			"-isystem", dir, "-isystem", filepath.Join(dir, "cccl"), "-include", filepath.Join(dir, "cublasLt.h"), "-")
 		c.Stdin = strings.NewReader(cublasltCheck)
 		out, err := c.CombinedOutput()
