@@ -85,8 +85,7 @@ func (e *localError) Unwrap() error { return e.err }
 
 // isPermanent reports whether another session would end the same way.
 func isPermanent(err error) bool {
-	var local *localError
-	if errors.As(err, &local) {
+	if _, ok := errors.AsType[*localError](err); ok {
 		return true
 	}
 	switch status.Code(err) {

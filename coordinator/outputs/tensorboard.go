@@ -139,19 +139,19 @@ func (e *eventFile) write(event *eventpb.Event) error {
 
 // versionEvent returns the first event of a file, which names its format.
 func versionEvent(at time.Time) *eventpb.Event {
-	return &eventpb.Event{WallTime: wallTime(at), FileVersion: proto.String("brain.Event:2")}
+	return &eventpb.Event{WallTime: wallTime(at), FileVersion: new("brain.Event:2")}
 }
 
 func scalarEvent(step int64, at time.Time, scalars []Scalar) *eventpb.Event {
 	summary := &eventpb.Summary{}
 	for _, s := range scalars {
-		value := &eventpb.Value{Tag: proto.String(s.Tag), SimpleValue: proto.Float32(float32(s.Value))}
+		value := &eventpb.Value{Tag: new(s.Tag), SimpleValue: new(float32(s.Value))}
 		summary.Values = append(summary.Values, value)
 	}
-	return &eventpb.Event{WallTime: wallTime(at), Step: proto.Int64(step), Summary: summary}
+	return &eventpb.Event{WallTime: wallTime(at), Step: new(step), Summary: summary}
 }
 
-func wallTime(at time.Time) *float64 { return proto.Float64(float64(at.UnixMicro()) / 1e6) }
+func wallTime(at time.Time) *float64 { return new(float64(at.UnixMicro()) / 1e6) }
 
 // recordChecksum returns the masked CRC-32C that TFRecord uses.
 func recordChecksum(b []byte) uint32 {

@@ -67,8 +67,7 @@ func (l *lineReader) unmarshal(line []byte, into any, want string) error {
 	}
 
 	if err := json.Unmarshal(line, into); err != nil {
-		var kind *json.UnmarshalTypeError
-		if errors.As(err, &kind) {
+		if kind, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
 			if kind.Field != "" {
 				return l.errorf("field %s: found %s, want %s", kind.Field, kind.Value, want)
 			}

@@ -41,8 +41,7 @@ func main() {
 
 // exit terminates the program, propagating the exit status of a failed subprocess.
 func exit(err error) {
-	var failed *exec.ExitError
-	if errors.As(err, &failed) {
+	if failed, ok := errors.AsType[*exec.ExitError](err); ok {
 		os.Exit(max(1, failed.ExitCode()))
 	}
 	if err != nil {
