@@ -163,7 +163,7 @@ func TestHostsAreVerified(t *testing.T) {
 
 		client.Close()
 		server.Close()
-		<-served
+		t.Logf("dialed as %q, the server ended with %v", host, <-served)
 	}
 }
 

@@ -77,7 +77,11 @@ func newTestReplica(t *testing.T) *testReplica {
 	go func() { served <- srv.Serve(listener) }()
 	conn, err := dial(r.addr)
 	require.NoError(t, err)
-	t.Cleanup(func() { conn.Close(); srv.Stop(); <-served })
+	t.Cleanup(func() {
+		conn.Close()
+		srv.Stop()
+		assert.Contains(t, []error{nil, grpc.ErrServerStopped}, <-served) // Stop may come before Serve.
+	})
 	r.client = coordpb.NewBlobsClient(conn)
 	fixture.Commit(t, n, fixture.Start(10)...)
 

@@ -131,7 +131,7 @@ func TestClient(t *testing.T) {
 	grpc_health_v1.RegisterHealthServer(server, health.NewServer())
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(l) }()
-	t.Cleanup(func() { server.Stop(); <-served })
+	t.Cleanup(func() { server.Stop(); assert.NoError(t, <-served) })
 	_, port, _ := net.SplitHostPort(l.Addr().String())
 
 	check := func(name string, d Func) error {

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"context"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -53,7 +54,7 @@ func TestLargeStatesPreserveResult(t *testing.T) {
 	c.startWorker("stays", hold.apply)
 	c.awaitStep(3)
 	stop()
-	<-lost
+	assert.ErrorIs(t, <-lost, context.Canceled)
 	c.awaitStep(6)
 	c.startWorker("late", hold.apply)
 	c.awaitStep(8)

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"bytes"
+	"context"
 	"os"
 	"path/filepath"
 	"sync"
@@ -42,7 +43,7 @@ func TestFetchOfARunningJobGetsTheBestAdapterSoFar(t *testing.T) {
 	stop, ended := c.startWorker("a", nil)
 	testutil.Eventually(t, "an adapter", func() bool { return readJob(t, c.out).AdapterStep > 0 })
 	stop()
-	<-ended
+	assert.ErrorIs(t, <-ended, context.Canceled)
 
 	dir := t.TempDir()
 	testutil.Eventually(t, "the adapter of the last evaluation", func() bool {
