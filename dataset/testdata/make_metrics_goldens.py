@@ -1,6 +1,6 @@
 """Writes metrics_goldens.json: random predictions for the data in tasks/ and what reference code makes of them.
 
-Needs Python 3.11 or later and
+It needs these packages:
 
     pip install scikit-learn==1.9.1 numpy==2.4.6
 

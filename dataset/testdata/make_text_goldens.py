@@ -1,6 +1,6 @@
 """Writes text_goldens.json: a thousand random predictions for free text, and for classes, with the scores of reference packages.
 
-Needs Python 3.11 or later and
+It needs these packages:
 
     pip install scikit-learn==1.9.1 numpy==2.4.6 rouge_score==0.1.2 sacrebleu==2.6.0
 
