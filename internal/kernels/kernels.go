@@ -23,6 +23,8 @@ import (
 	"slices"
 	"sync"
 	"unsafe"
+
+	_ "github.com/dptune/dpt/internal/kernels/c23" // It names the compiler that these flags need.
 )
 
 var tables = append(wideTables(), unsafe.Pointer(&C.dpt_kernels_baseline))
