@@ -6,6 +6,8 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"github.com/dptune/dpt/dataset/internal/ucd"
 )
 
 // InputKey identifies an input regardless of its case and spacing.
@@ -46,7 +48,7 @@ func fold(r rune) rune {
 	if unicode.IsSpace(r) {
 		return ' '
 	}
-	return unicode.ToLower(r)
+	return ucd.V15.ToLower(r)
 }
 
 var foldedASCII = func() (folded [utf8.RuneSelf]byte) {
@@ -65,7 +67,7 @@ func endingOf(text string) string {
 		ending += text[len(rest):]
 		text = rest
 	}
-	return strings.ToLower(ending)
+	return strings.Map(fold, ending)
 }
 
 // Overlap counts the examples of s whose input is also that of a training example, regardless of

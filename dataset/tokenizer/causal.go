@@ -10,7 +10,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"golang.org/x/text/unicode/norm"
+	"github.com/dptune/dpt/dataset/internal/ucd"
 )
 
 // causal is the BPE of a decoder-only model. A source becomes a user's message in the chat
@@ -132,7 +132,7 @@ func (t *causal) setSteps(file causalJSON, cfg *config) error {
 	switch n := file.Normalizer; {
 	case n == nil || (n.Type == "Sequence" && len(n.Steps) == 0):
 	case n.Type == "NFC":
-		t.normalize = func(text string) string { return norm.NFC.String(validUTF8(text)) }
+		t.normalize = func(text string) string { return ucd.V9.NFC(validUTF8(text)) }
 	default:
 		return fmt.Errorf("the normalizer is %q, want NFC or none", n.Type)
 	}

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"github.com/dptune/dpt/dataset/internal/ucd"
 )
 
 // specials finds added tokens in text by leftmost-longest match, as Transformers does.
@@ -114,8 +116,8 @@ func isSpace(r rune) bool { return unicode.IsSpace(r) }
 // isWord is \w of Rust's regex crate.
 func isWord(r rune) bool {
 	const joiners = "\u200c\u200d"
-	return unicode.In(r, unicode.L, unicode.M, unicode.Nd, unicode.Nl, unicode.Pc, unicode.Other_Alphabetic) ||
-		strings.ContainsRune(joiners, r)
+	inWords := unicode.In(r, unicode.L, unicode.M, unicode.Nd, unicode.Nl, unicode.Pc, unicode.Other_Alphabetic)
+	return (inWords && ucd.V16.Has(r)) || strings.ContainsRune(joiners, r)
 }
 
 func endsInWord(s string) bool {

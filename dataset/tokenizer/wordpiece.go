@@ -10,7 +10,8 @@ import (
 	"unicode/utf8"
 
 	"golang.org/x/text/unicode/norm"
-	"golang.org/x/text/unicode/rangetable"
+
+	"github.com/dptune/dpt/dataset/internal/ucd"
 )
 
 // wordPiece is BERT's tokenizer (Devlin et al., 2019), as the tokenizers library implements it.
@@ -105,12 +106,6 @@ func (t *wordPiece) flattenNormalizer(data []byte) error {
 
 func (t *wordPiece) Encode(text string) []int32 { return t.encode(text, t.normalize, t.appendWords) }
 
-// The tokenizers library classifies and decomposes characters by these versions of Unicode.
-var (
-	classified = rangetable.Assigned("8.0.0")
-	decomposed = rangetable.Assigned("9.0.0")
-)
-
 // reclassified holds the former categories of the characters that later versions moved.
 var reclassified = map[rune]*unicode.RangeTable{
 	0x166d: unicode.P, 0x1734: unicode.Mn, 0x1885: unicode.L, 0x1886: unicode.L, 0xa9bd: unicode.Mc, 0x111c9: unicode.P,
@@ -122,7 +117,7 @@ func in(r rune, categories ...*unicode.RangeTable) bool {
 	if former, ok := reclassified[r]; ok {
 		return slices.Contains(categories, former)
 	}
-	return unicode.In(r, categories...) && unicode.Is(classified, r)
+	return unicode.In(r, categories...) && ucd.V8.Has(r)
 }
 
 // normalize implements BertNormalizer. Invalid UTF-8 counts as U+FFFD.
@@ -172,7 +167,7 @@ var chinese = &unicode.RangeTable{
 // insert joiners into long runs of combining marks.
 func decompose(text []rune) (out []rune) {
 	for _, r := range text {
-		if r < utf8.RuneSelf || !unicode.Is(decomposed, r) {
+		if r < utf8.RuneSelf || !ucd.V9.Has(r) {
 			out = append(out, r)
 		} else {
 			out = append(out, []rune(norm.NFD.String(string(r)))...)
@@ -180,7 +175,7 @@ func decompose(text []rune) (out []rune) {
 	}
 
 	class := func(r rune) int {
-		if r < utf8.RuneSelf || !unicode.Is(decomposed, r) {
+		if r < utf8.RuneSelf || !ucd.V9.Has(r) {
 			return 0
 		}
 		return int(norm.NFD.PropertiesString(string(r)).CCC())

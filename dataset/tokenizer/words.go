@@ -4,6 +4,8 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"github.com/dptune/dpt/dataset/internal/ucd"
 )
 
 // This file matches the patterns with which a byte-level BPE splits a text into words. Package regexp has
@@ -19,8 +21,11 @@ const (
 	otherClass
 )
 
+// classOf follows the regular expressions of the tokenizers library, which know Unicode 16.
 func classOf(r rune) class {
 	switch {
+	case !ucd.V16.Has(r):
+		return otherClass
 	case unicode.IsLetter(r):
 		return letterClass
 	case unicode.IsNumber(r):
@@ -64,7 +69,7 @@ func skipClass(text string, at int, want class) int {
 	}
 }
 
-// indexNumber returns the offset of the first character of numberClass, or -1.
+// indexNumber returns the offset of the first number, or -1. For these, the library knows Unicode 17.
 func indexNumber(text string) int {
 	for i, r := range text {
 		if '0' <= r && r <= '9' || r >= utf8.RuneSelf && unicode.IsNumber(r) {

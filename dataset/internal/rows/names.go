@@ -7,15 +7,14 @@ import (
 	"strings"
 	"unicode"
 
-	"golang.org/x/text/unicode/norm"
-
 	"github.com/dptune/dpt/dataset/internal/pystr"
+	"github.com/dptune/dpt/dataset/internal/ucd"
 )
 
 // Visible returns a name or a label in NFC, without white space and invisible characters at its
 // ends. Two texts that look the same in a spreadsheet then are the same.
 func Visible(text string) string {
-	return norm.NFC.String(strings.TrimFunc(text, func(r rune) bool {
+	return ucd.V15.NFC(strings.TrimFunc(text, func(r rune) bool {
 		// The format characters above U+FFFF are parts of emoji.
 		return pystr.IsSpace(r) || (r > unicode.MaxASCII && r <= 0xffff && unicode.Is(unicode.Cf, r))
 	}))
