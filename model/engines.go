@@ -229,7 +229,7 @@ func newEngine(o Options) (_ engine.Engine, why string, _ error) {
 		why = " (" + auto + ": " + reason + ")"
 		if !b.gpu && cpuEngines() == nil {
 			o.logger().Warn("this build has no native CPU engine, and is about seven times slower; " +
-				"rebuild with a C compiler and CGO_ENABLED=1")
+				"rebuild with GCC 16 and CGO_ENABLED=1")
 		}
 	}
 	return e, why, nil
