@@ -3,6 +3,8 @@ package tokenizer
 import (
 	"crypto/sha256"
 	"encoding/json"
+	"encoding/json/jsontext"
+	jsonv2 "encoding/json/v2"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -275,21 +277,24 @@ func VocabularyDigest(t Tokenizer) [32]byte {
 // tokenText is a token in tokenizer_config.json: a string, or an object with a content field.
 type tokenText string
 
-func (t *tokenText) UnmarshalJSON(data []byte) error {
-	if data[0] == '{' {
-		object := struct{ Content *string }{(*string)(t)}
-		return json.Unmarshal(data, &object)
+func (t *tokenText) UnmarshalJSONFrom(d *jsontext.Decoder) error {
+	if d.PeekKind() == '{' {
+		return jsonv2.UnmarshalDecode(d, &struct{ Content *string }{(*string)(t)})
 	}
-	return json.Unmarshal(data, (*string)(t))
+	return jsonv2.UnmarshalDecode(d, (*string)(t))
 }
 
 // chatTemplate is stored as a string, or as a list of named templates.
 type chatTemplate string
 
-func (t *chatTemplate) UnmarshalJSON(data []byte) error {
+func (t *chatTemplate) UnmarshalJSONFrom(d *jsontext.Decoder) error {
+	if d.PeekKind() != '[' {
+		return jsonv2.UnmarshalDecode(d, (*string)(t))
+	}
+
 	var list []struct{ Name, Template string }
-	if json.Unmarshal(data, &list) != nil {
-		return json.Unmarshal(data, (*string)(t))
+	if err := jsonv2.UnmarshalDecode(d, &list); err != nil {
+		return err
 	}
 
 	named := map[string]string{}

@@ -58,6 +58,32 @@ func TestUnsupportedDecoderTokenizers(t *testing.T) {
 	}
 }
 
+func TestValueOfAWrongTypeIsNamed(t *testing.T) {
+	for want, edit := range map[string][]string{
+		"eos_token":     {`"eos_token":`, `"eos_token": 1, "other":`},
+		"chat_template": {`"eos_token":`, `"chat_template": [1], "eos_token":`},
+		"merges":        {`"merges":`, `"merges": [1], "other":`},
+	} {
+		_, err := openChat(t, echoTemplate, edit...)
+		assert.ErrorContains(t, err, "cannot unmarshal number")
+		assert.ErrorContains(t, err, want)
+	}
+}
+
+// The expected values are those of tokenizers 0.23.
+func TestUnicodeVersionsAreThoseOfTheLibrary(t *testing.T) {
+	const letter16, letter17 = "\U00010d4a", "\U000323b0"
+	assert.Equal(t, len(letter16), wordLength(letter16+"'s"))
+	assert.Equal(t, len(letter17+"'"), wordLength(letter17+"'s"))
+	assert.Equal(t, 1, indexNumber("a\U00011de1"), "a digit of Unicode 17")
+	assert.True(t, isWord([]rune(letter16)[0]))
+	assert.False(t, isWord([]rune(letter17)[0]))
+
+	tok := mustOpenChat(t, echoTemplate)
+	assert.Equal(t, "\u1ea1", tok.Decode(tok.Encode("a\u0323")))
+	assert.Equal(t, "a\u1df6\u0323", tok.Decode(tok.Encode("a\u1df6\u0323")), "a mark of Unicode 10")
+}
+
 func TestDigestCoversTheChatTemplate(t *testing.T) {
 	seen := map[[32]byte]bool{}
 	for _, template := range []string{echoTemplate, "a" + echoTemplate, echoTemplate + "<s>"} {

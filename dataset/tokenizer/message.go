@@ -1,7 +1,8 @@
 package tokenizer
 
 import (
-	"encoding/json"
+	"encoding/json/jsontext"
+	jsonv2 "encoding/json/v2"
 	"errors"
 	"slices"
 	"strings"
@@ -68,14 +69,18 @@ func ParseRole(name string) (role string, ok bool) {
 // Content is the text of a message, which JSON may split into a list of text parts.
 type Content string
 
-// UnmarshalJSON implements json.Unmarshaler.
-func (c *Content) UnmarshalJSON(data []byte) error {
+// UnmarshalJSONFrom implements [jsonv2.UnmarshalerFrom], whose errors name the field.
+func (c *Content) UnmarshalJSONFrom(d *jsontext.Decoder) error {
+	if d.PeekKind() != '[' {
+		return jsonv2.UnmarshalDecode(d, (*string)(c))
+	}
+
 	var parts []struct {
 		Type string
 		Text *string
 	}
-	if json.Unmarshal(data, &parts) != nil {
-		return json.Unmarshal(data, (*string)(c))
+	if err := jsonv2.UnmarshalDecode(d, &parts, jsonv2.RejectUnknownMembers(false)); err != nil {
+		return err
 	}
 
 	var texts []string

@@ -3,6 +3,8 @@ package llama
 import (
 	"cmp"
 	"encoding/json"
+	"encoding/json/jsontext"
+	jsonv2 "encoding/json/v2"
 	"errors"
 	"fmt"
 	"math"
@@ -40,14 +42,15 @@ type Config struct {
 // tokens is stored as one token ID or as a list.
 type tokens []int32
 
-func (t *tokens) UnmarshalJSON(data []byte) error {
-	if string(data) == "null" {
-		return nil
+func (t *tokens) UnmarshalJSONFrom(d *jsontext.Decoder) error {
+	switch d.PeekKind() {
+	case 'n':
+		return d.SkipValue()
+	case '[':
+		return jsonv2.UnmarshalDecode(d, (*[]int32)(t))
 	}
-	if data[0] != '[' {
-		data = slices.Concat([]byte("["), data, []byte("]"))
-	}
-	return json.Unmarshal(data, (*[]int32)(t))
+	*t = tokens{0}
+	return jsonv2.UnmarshalDecode(d, &(*t)[0])
 }
 
 // configJSON adds the fields of config.json that Parse only checks or converts.

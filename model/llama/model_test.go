@@ -51,7 +51,10 @@ func TestUnsupportedSettingsAreRejectedByName(t *testing.T) {
 		assert.ErrorContainsf(t, err, "rope_type", "%s, want an error that names rope_type", settings)
 	}
 
-	_, err := parse("", `{"suppress_tokens": [1]}`)
+	_, err := parse(`, "eos_token_id": "a"`, "")
+	assert.ErrorContains(t, err, "eos_token_id")
+
+	_, err = parse("", `{"suppress_tokens": [1]}`)
 	assert.ErrorContains(t, err, "suppress_tokens")
 
 	penaltyOf := func(generation string) *float64 {

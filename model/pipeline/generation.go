@@ -1,7 +1,8 @@
 package pipeline
 
 import (
-	"encoding/json"
+	"encoding/json/jsontext"
+	jsonv2 "encoding/json/v2"
 	"errors"
 	"fmt"
 
@@ -33,14 +34,13 @@ var ErrMinLength = errors.New("no output can reach the minimum length")
 // EarlyStopping is "false", "true" or "never". In JSON it may also be a boolean.
 type EarlyStopping string
 
-// UnmarshalJSON reads a string, true or false.
-func (e *EarlyStopping) UnmarshalJSON(data []byte) error {
-	var stop bool
-	if err := json.Unmarshal(data, &stop); err == nil {
-		*e = EarlyStopping(fmt.Sprint(stop))
-		return nil
+// UnmarshalJSONFrom reads a string, true or false.
+func (e *EarlyStopping) UnmarshalJSONFrom(d *jsontext.Decoder) error {
+	if kind := d.PeekKind(); kind == 't' || kind == 'f' {
+		*e = EarlyStopping(fmt.Sprint(kind == 't'))
+		return d.SkipValue()
 	}
-	return json.Unmarshal(data, (*string)(e))
+	return jsonv2.UnmarshalDecode(d, (*string)(e))
 }
 
 // Search validates the settings and returns them with defaults applied, or nil for greedy decoding.

@@ -76,12 +76,11 @@ func invalidJSON(err error) error {
 	}
 
 	if e, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-		field := e.Field[strings.LastIndex(e.Field, ".")+1:] // The path includes embedded Go types.
 		remedy := "see /openapi.yaml"
 		if e.Type.Kind() == reflect.Slice {
 			remedy = "pass an array, as in [...]"
 		}
-		return badRequest("%s cannot be a JSON %s; %s", cmp.Or(field, "the request body"), e.Value, remedy)
+		return badRequest("%s cannot be a JSON %s; %s", cmp.Or(e.Field, "the request body"), e.Value, remedy)
 	}
 
 	return badRequest("invalid request body: %s, want a JSON object",

@@ -86,9 +86,13 @@ func TestInvalidConversations(t *testing.T) {
 		exchange:                                "only decoder-only models",
 		"":                                      "want 1 to",
 		`{"role": "assistant", "content": "a"}`: "role user",
-		`{"role": "tool", "content": "a"}`:      "want system, user or assistant",
-		`{"role": "user", "content": "a", "name": "x"}`:       "unknown field",
-		`{"role": "user", "content": "a", "tool_calls": [1]}`: "tool_calls is not supported",
+		`"a"`:                                   "messages.0 cannot be a JSON string",
+		`{"role": "user", "content": 1}`:        "content cannot be a JSON number",
+		`{"role": "user", "content": ["a"]}`:    "content.0 cannot be a JSON string",
+		`{"role": "user", "content": [{"type": "image_url", "image_url": {}}]}`: "part is not text",
+		`{"role": "tool", "content": "a"}`:                                      "want system, user or assistant",
+		`{"role": "user", "content": "a", "name": "x"}`:                         "unknown field",
+		`{"role": "user", "content": "a", "tool_calls": [1]}`:                   "tool_calls is not supported",
 	} {
 		code, body := f.send("POST", "v1/chat/completions", `{"model": "notes", "messages": [`+messages+`]}`)
 		assert.Equalf(t, http.StatusBadRequest, code, "%s: %s", messages, body)

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"crypto/rand"
 	"encoding/json"
+	"encoding/json/jsontext"
+	jsonv2 "encoding/json/v2"
 	"fmt"
 	"io"
 	"net/http"
@@ -39,11 +41,11 @@ type message struct {
 	Content tokenizer.Content `json:"content"`
 }
 
-// UnmarshalJSON implements json.Unmarshaler. Clients send a reply back with all of its optional
-// fields, so those that are null are ignored.
-func (m *message) UnmarshalJSON(data []byte) error {
+// UnmarshalJSONFrom implements [jsonv2.UnmarshalerFrom]. Clients send a reply back with all of its
+// optional fields, so those that are null are ignored.
+func (m *message) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 	var fields map[string]json.RawMessage
-	if err := json.Unmarshal(data, &fields); err != nil {
+	if err := jsonv2.UnmarshalDecode(d, &fields); err != nil {
 		return err
 	}
 	type plain message

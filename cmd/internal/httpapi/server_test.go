@@ -261,6 +261,8 @@ func TestBadRequests(t *testing.T) {
 		{"v1/generate", `{"adapter":"cb","inputs":["` + strings.Repeat("a", 5000) + `"]}`, 413, "than 4096 bytes"},
 		{"v1/completions", `{"model":"cb","prompt":[null]}`, 400, "must be a string or a list of strings"},
 		{"v1/classify", `{"inputs":"a"}`, 400, "inputs cannot be a JSON string; pass an array"},
+		{"v1/score", `{"inputs":["a"],"targets":[1]}`, 400, "targets.0 cannot be a JSON number"},
+		{"v1/generate", `{"inputs":["a"],"early_stopping":1}`, 400, "early_stopping cannot be a JSON number"},
 		{"v1/no", `{}`, 404, "/v1/classify"},
 		{"v1/models", `{}`, 405, "/openapi.yaml lists"},
 	} {
