@@ -32,6 +32,9 @@ const (
 	headerSHA256   = "fda3285d055a9f05e40cd76352f9f073d0ab45d42fb5bb0db4bb33b0df506d28"
 )
 
+// unquotable holds the characters that a path in the file env must not have.
+const unquotable = " \t\n'\"$\\`"
+
 //go:embed libcuda/libcuda.S
 var trampolines []byte
 
@@ -56,7 +59,7 @@ func run(dir string) error {
 	if err != nil {
 		return err
 	}
-	if strings.ContainsAny(dir, " \t\n'\"$\\`") {
+	if strings.ContainsAny(dir, unquotable) {
 		return fmt.Errorf("directory %q has a space or quote in its name, which cgo flags do not support; build in "+
 			"another directory", dir)
 	}
@@ -113,13 +116,21 @@ func usable(name string) bool {
 	return err == nil && cudaVersion.Match(text)
 }
 
-// library builds libcuda.a in dir and keeps its source to detect changes.
-func library(dir string) error {
+// compiler returns the command of cgo's C compiler.
+func compiler() ([]string, error) {
 	out, err := exec.Command("go", "env", "CC").Output()
 	if err != nil {
-		return fmt.Errorf("go env CC: %w", err)
+		return nil, fmt.Errorf("go env CC: %w", err)
 	}
-	cc := strings.Fields(string(out))
+	return strings.Fields(string(out)), nil
+}
+
+// library builds libcuda.a in dir and keeps its source to detect changes.
+func library(dir string) error {
+	cc, err := compiler()
+	if err != nil {
+		return err
+	}
 	name := filepath.Join(dir, "libcuda.a")
 	source := filepath.Join(dir, "libcuda.S")
 	text := fmt.Appendf(nil, "// Compiled by %s\n%s", strings.Join(cc, " "), trampolines)
@@ -158,10 +169,28 @@ func library(dir string) error {
 }
 
 // environment writes cgo variables that give these files precedence over an installed toolkit.
+//
+// gorgonia.org/cu also adds the system's directories with -I and -L. A compiler with a C library of its
+// own, such as conda-forge's, would then mix the two, so the variables put its own first.
 func environment(dir string) error {
-	return write(filepath.Join(dir, "env"), fmt.Appendf(nil, `export CGO_CFLAGS="-I%s ${CGO_CFLAGS--g -O2}"
-export CGO_LDFLAGS="-L%s ${CGO_LDFLAGS--g -O2}"
-`, filepath.Join(dir, "include"), filepath.Join(dir, "lib")))
+	cc, err := compiler()
+	if err != nil {
+		return err
+	}
+	out, err := exec.Command(cc[0], append(cc[1:], "-print-file-name=libc.so")...).Output()
+	if err != nil {
+		return fmt.Errorf("ask %s for its C library: %w", cc[0], err)
+	}
+	libc := filepath.Dir(strings.TrimSpace(string(out)))
+	if strings.ContainsAny(libc, unquotable) {
+		return fmt.Errorf("directory %q has a space or quote in its name, which cgo flags do not support; install "+
+			"the compiler in another directory", libc)
+	}
+
+	const script = `export CGO_CFLAGS="-I%s/include -idirafter /usr/include ${CGO_CFLAGS--g -O2}"
+export CGO_LDFLAGS="-L%[1]s/lib -L%s ${CGO_LDFLAGS--g -O2}"
+`
+	return write(filepath.Join(dir, "env"), fmt.Appendf(nil, script, dir, libc))
 }
 
 func command(args ...string) error {

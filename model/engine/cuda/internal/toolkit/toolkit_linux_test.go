@@ -61,6 +61,21 @@ func TestEnvironment(t *testing.T) {
 	assert.NoError(t, command("sh", "-c", ". cuda/env && gcc $CGO_CFLAGS main.c $CGO_LDFLAGS -lcuda -ldl"))
 }
 
+// gorgonia.org/cu adds -I/usr/include, which must not replace the headers of the compiler's own C library.
+func TestEnvironmentPrefersTheCompilersHeaders(t *testing.T) {
+	if _, err := exec.LookPath("gcc"); err != nil {
+		t.Skip("gcc is not installed")
+	}
+
+	t.Setenv("CC", "gcc")
+	t.Chdir(t.TempDir())
+	require.NoError(t, environment("cuda"))
+	require.NoError(t, write("sysroot/usr/include/stdlib.h", []byte("#define OWN 0\n")))
+	require.NoError(t, write("main.c", []byte("#include <stdlib.h>\nint main(void) { return OWN; }\n")))
+
+	assert.NoError(t, command("sh", "-c", ". cuda/env && gcc --sysroot=sysroot $CGO_CFLAGS -I/usr/include -c main.c"))
+}
+
 func TestUsableHeader(t *testing.T) {
 	name := filepath.Join(t.TempDir(), "cuda.h")
 	for text, want := range map[string]bool{
