@@ -179,7 +179,9 @@ def change(path, fields, drop=None):
 
 def load(directory, fields):
     """The model as Transformers reads it, and its tokenizer."""
-    model = AutoModelForSeq2SeqLM.from_pretrained(directory, attn_implementation="eager", dtype=torch.float32).eval()
+    # PyTorch reads its old format only from a trusted file, and this script wrote it.
+    model = AutoModelForSeq2SeqLM.from_pretrained(directory, attn_implementation="eager", dtype=torch.float32,
+                                                  weights_only=False).eval()
     for p in model.parameters():
         p.requires_grad_(False)
     if fields["family"] == "umt5" and not fields["tied"]:
