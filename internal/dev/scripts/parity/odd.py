@@ -179,9 +179,10 @@ def change(path, fields, drop=None):
 
 def load(directory, fields):
     """The model as Transformers reads it, and its tokenizer."""
-    # PyTorch reads its old format only from a trusted file, and this script wrote it.
-    model = AutoModelForSeq2SeqLM.from_pretrained(directory, attn_implementation="eager", dtype=torch.float32,
-                                                  weights_only=False).eval()
+    if fields["files"] == "old bin":  # Transformers refuses this format, so it gets what PyTorch reads from the file.
+        directory = shutil.copytree(directory, directory.with_suffix(".zipped"), dirs_exist_ok=True)
+        save(directory, torch.load(directory / "pytorch_model.bin", weights_only=False), "bin")
+    model = AutoModelForSeq2SeqLM.from_pretrained(directory, attn_implementation="eager", dtype=torch.float32).eval()
     for p in model.parameters():
         p.requires_grad_(False)
     if fields["family"] == "umt5" and not fields["tied"]:
