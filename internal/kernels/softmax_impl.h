@@ -140,7 +140,7 @@ INLINE void softmax_backward(float *s, float *dp, softmax_row r, long keys, cons
 // interleave makes a pair from each lane of two vectors.
 INLINE vf interleave(vh first, vh second) {
 #if AVX512
-	// GCC 12 would need ten instructions for the generic form below. Indices from 32 on select from second.
+	// GCC 14 would need ten instructions for the generic form below. Indices from 32 on select from second.
 	const vu lanes = {0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15};
 	const vu indices = lanes | (lanes + 32) << 16;
 	return (vf)_mm512_permutex2var_epi16(_mm512_castsi256_si512((__m256i)first), (__m512i)indices,
