@@ -62,9 +62,9 @@ class Handler(http.server.BaseHTTPRequestHandler):
 
 @contextlib.contextmanager
 def serve():
-    """Yields the environment variables that select the hub."""
+    """Yields the environment variables that select the hub, and replace settings for another one."""
     with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
         yield {"HF_ENDPOINT": f"http://127.0.0.1:{server.server_port}", "HF_TOKEN": "unused", "HF_HUB_OFFLINE": "0",
-               "HF_HUB_DISABLE_UPDATE_CHECK": "1"}
+               "HF_HUB_DISABLE_UPDATE_CHECK": "1", "HF_HUB_ETAG_TIMEOUT": "60"}
         server.shutdown()
