@@ -58,20 +58,24 @@ var foldedASCII = func() (folded [utf8.RuneSelf]byte) {
 	return folded
 }()
 
-// endingOf returns the last words of an input, which are equal for inputs with the same key.
+// copyKey also ignores whether accents are composed. A holdout cannot do that, because rows that a
+// stored adapter was trained on would move into it.
+func copyKey(text string) [16]byte { return InputKey(ucd.V15.NFC(text)) }
+
+// endingOf returns the last words of an input, which are equal for inputs with the same [copyKey].
 func endingOf(text string) string {
 	var ending string
 	for range 4 {
 		text = strings.TrimRightFunc(text, unicode.IsSpace)
 		rest := strings.TrimRightFunc(text, func(r rune) bool { return !unicode.IsSpace(r) })
-		ending += text[len(rest):]
+		ending += ucd.V15.NFC(text[len(rest):])
 		text = rest
 	}
 	return strings.Map(fold, ending)
 }
 
 // Overlap counts the examples of s whose input is also that of a training example, regardless of
-// case and spacing. t may be nil.
+// case, spacing and the composition of accents. t may be nil.
 func (s *Split) Overlap(t *Training) (n int) {
 	if t == nil {
 		return 0
@@ -80,7 +84,7 @@ func (s *Split) Overlap(t *Training) (n int) {
 	inputs := map[[16]byte]int{}
 	endings := map[string]bool{} // Most inputs differ there already, which is cheaper to find.
 	for _, e := range s.Eval {
-		inputs[InputKey(e.Source)]++
+		inputs[copyKey(e.Source)]++
 		endings[endingOf(e.Source)] = true
 	}
 
@@ -89,7 +93,7 @@ func (s *Split) Overlap(t *Training) (n int) {
 		if !endings[endingOf(source)] {
 			continue
 		}
-		key := InputKey(source)
+		key := copyKey(source)
 		n += inputs[key]
 		delete(inputs, key)
 	}
@@ -106,12 +110,12 @@ func (s *Split) Copies(t *Training) (n int) {
 	trained := map[[16]byte]seen{}
 	for i := range t.Len() {
 		e := t.At(i)
-		key := InputKey(e.Source)
-		trained[key] = seen{trained[key].uses + 1, InputKey(e.Target)}
+		key := copyKey(e.Source)
+		trained[key] = seen{trained[key].uses + 1, copyKey(e.Target)}
 	}
 
 	for _, e := range s.Eval {
-		if trained[InputKey(e.Source)] == (seen{1, InputKey(e.Target)}) {
+		if trained[copyKey(e.Source)] == (seen{1, copyKey(e.Target)}) {
 			n++
 		}
 	}
