@@ -66,6 +66,9 @@ func ParseRole(name string) (role string, ok bool) {
 	return name, slices.Contains(Roles(), name)
 }
 
+// ErrPart reports a part of a message that holds no text, such as an image.
+var ErrPart = errors.New(`a message part is not text, want {"type": "text", "text": "..."}`)
+
 // Content is the text of a message, which JSON may split into a list of text parts.
 type Content string
 
@@ -85,11 +88,8 @@ func (c *Content) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 
 	var texts []string
 	for _, part := range parts {
-		if part.Type != "text" {
-			return errors.New("a message part is not text")
-		}
-		if part.Text == nil {
-			return errors.New(`a text part lacks the field "text"`)
+		if part.Type != "text" || part.Text == nil {
+			return ErrPart
 		}
 		texts = append(texts, *part.Text)
 	}

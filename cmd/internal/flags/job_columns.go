@@ -94,6 +94,8 @@ func (f *Job) explain(err error, file string) error {
 	if missing.IsTable {
 		remedy += ", or set --columns if the file has no header, or --delimiter if it has another separator, or " +
 			"remove the lines above the header"
+	} else {
+		remedy += ", or add the column to every row"
 	}
 	return f.cmd.Usagef("--%s-column %s: %s; %s", cmp.Or(kinds[missing.Name], "text"), missing.Name,
 		describeColumns(file, missing.Columns), remedy)

@@ -75,6 +75,10 @@ func invalidJSON(err error) error {
 		return unknownFieldError{badRequest("unknown field %s; /openapi.yaml lists the supported ones", name)}
 	}
 
+	if errors.Is(err, tokenizer.ErrPart) {
+		return badRequest("%s", tokenizer.ErrPart)
+	}
+
 	if e, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
 		remedy := "see /openapi.yaml"
 		if e.Type.Kind() == reflect.Slice {

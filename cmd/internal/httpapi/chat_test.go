@@ -90,6 +90,7 @@ func TestInvalidConversations(t *testing.T) {
 		`{"role": "user", "content": 1}`:        "content cannot be a JSON number",
 		`{"role": "user", "content": ["a"]}`:    "content.0 cannot be a JSON string",
 		`{"role": "user", "content": [{"type": "image_url", "image_url": {}}]}`: "part is not text",
+		`{"role": "user", "content": [{"type": "text", "text": null}]}`:         `not text, want {\"type\"`,
 		`{"role": "tool", "content": "a"}`:                                      "want system, user or assistant",
 		`{"role": "user", "content": "a", "name": "x"}`:                         "unknown field",
 		`{"role": "user", "content": "a", "tool_calls": [1]}`:                   "tool_calls is not supported",
@@ -97,6 +98,7 @@ func TestInvalidConversations(t *testing.T) {
 		code, body := f.send("POST", "v1/chat/completions", `{"model": "notes", "messages": [`+messages+`]}`)
 		assert.Equalf(t, http.StatusBadRequest, code, "%s: %s", messages, body)
 		assert.Contains(t, body, want, messages)
+		assert.NotContains(t, body, "want a JSON object", "the body is one")
 	}
 }
 
