@@ -18,8 +18,8 @@ func tokenizeCommand() *cli.Command {
 	var spec string
 	var eos bool
 	cmd := cli.NewCommand("dpt tokenize", "--tokenizer FILE|DIR|byte [--eos] < strings.jsonl",
-		"Read one JSON string per line and write its token IDs as a JSON array. The IDs match SentencePiece and the "+
-			"tokenizers of Transformers. Output is streamed.")
+		"Read one JSON string per line and write its token IDs as a JSON array. The IDs match the tokenizers "+
+			"of Transformers, or SentencePiece where the two differ. Output is streamed.")
 	cmd.Short = "Convert text to token IDs"
 	cmd.Examples = []cli.Example{{Command: `echo '"Is this it? <extra_id_0>"' | dpt tokenize --tokenizer ` +
 		`./t5-large/spiece.model --eos`}}
