@@ -58,11 +58,11 @@ var foldedASCII = func() (folded [utf8.RuneSelf]byte) {
 	return folded
 }()
 
-// copyKey also ignores whether accents are composed. A holdout cannot do that, because rows that a
-// stored adapter was trained on would move into it.
-func copyKey(text string) [16]byte { return InputKey(ucd.V15.NFC(text)) }
+// CopyKey is like [InputKey], but also ignores whether accents are composed. A holdout cannot use it,
+// because rows that a stored adapter was trained on would move into the holdout.
+func CopyKey(text string) [16]byte { return InputKey(ucd.V15.NFC(text)) }
 
-// endingOf returns the last words of an input, which are equal for inputs with the same [copyKey].
+// endingOf returns the last words of an input, which are equal for inputs with the same [CopyKey].
 func endingOf(text string) string {
 	var ending string
 	for range 4 {
@@ -84,7 +84,7 @@ func (s *Split) Overlap(t *Training) (n int) {
 	inputs := map[[16]byte]int{}
 	endings := map[string]bool{} // Most inputs differ there already, which is cheaper to find.
 	for _, e := range s.Eval {
-		inputs[copyKey(e.Source)]++
+		inputs[CopyKey(e.Source)]++
 		endings[endingOf(e.Source)] = true
 	}
 
@@ -93,7 +93,7 @@ func (s *Split) Overlap(t *Training) (n int) {
 		if !endings[endingOf(source)] {
 			continue
 		}
-		key := copyKey(source)
+		key := CopyKey(source)
 		n += inputs[key]
 		delete(inputs, key)
 	}
@@ -110,12 +110,12 @@ func (s *Split) Copies(t *Training) (n int) {
 	trained := map[[16]byte]seen{}
 	for i := range t.Len() {
 		e := t.At(i)
-		key := copyKey(e.Source)
-		trained[key] = seen{trained[key].uses + 1, copyKey(e.Target)}
+		key := CopyKey(e.Source)
+		trained[key] = seen{trained[key].uses + 1, CopyKey(e.Target)}
 	}
 
 	for _, e := range s.Eval {
-		if trained[copyKey(e.Source)] == (seen{1, copyKey(e.Target)}) {
+		if trained[CopyKey(e.Source)] == (seen{1, CopyKey(e.Target)}) {
 			n++
 		}
 	}

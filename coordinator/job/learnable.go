@@ -140,9 +140,10 @@ func checkValidation(split *dataset.Split, train *dataset.Training, overlap int)
 	total := len(split.Eval)
 	if 2*overlap > total && !isSuperGLUE(split.Task) { // A user cannot change SuperGLUE's rows.
 		if n := split.Copies(train); 2*n > total {
-			return fmt.Errorf("%d of %d validation rows are copies of training rows, so their score would only show "+
-				"what the model has memorized; remove them from the training data, or to score the training rows "+
-				"on purpose, pass --eval-split train instead of --val-data", n, total)
+			return fmt.Errorf("%d of %d validation rows are copies of training rows, apart from case, spacing and "+
+				"the encoding of accents, so their score would only show what the model has memorized; remove "+
+				"them from the training data, or to score the training rows on purpose, pass --eval-split train "+
+				"instead of --val-data", n, total)
 		}
 	}
 	return split.CheckUnseenSpellings()

@@ -234,7 +234,7 @@ type previewSummary struct {
 	maxSource, maxTarget   int
 	sources, targets       []int       // Lengths are in tokens.
 	labels                 map[int]int // labels counts the examples per class.
-	inputs                 []uint64    // inputs holds half of each dataset.InputKey, which is enough for statistics.
+	inputs                 []uint64    // inputs holds half of each dataset.CopyKey, which is enough for statistics.
 	duplicates, leaked     int
 	examples, emptyTargets int
 
@@ -242,7 +242,7 @@ type previewSummary struct {
 }
 
 func (s *previewSummary) count(e dataset.Example, classes []int32) {
-	key := dataset.InputKey(e.Source)
+	key := dataset.CopyKey(e.Source)
 	s.inputs = append(s.inputs, binary.LittleEndian.Uint64(key[:]))
 
 	s.examples++

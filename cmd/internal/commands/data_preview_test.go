@@ -103,3 +103,12 @@ func TestDataBatches(t *testing.T) {
 	assert.Equal(t, int64(2), lines[3].Step)
 	assert.Equal(t, int32(1), lines[2].Micro)
 }
+
+// The preview must report the copies for which a job is refused.
+func TestDataPreviewFindsCopiesWithDecomposedAccents(t *testing.T) {
+	config := reviewsFiles(t)
+	cmdtest.WriteFile(t, filepath.Dir(config), "train.csv", "text,rating\ncaf\u00e9,good\nbroken,bad\n")
+	cmdtest.WriteFile(t, filepath.Dir(config), "validation.csv", "text,rating\ncafe\u0301,good\nnew,bad\n")
+	out := cmdtest.MustRun(t, nil, "data", "preview", "--task", config, "--tokenizer", "byte")
+	assert.Contains(t, out, "1 source also in the training split")
+}
