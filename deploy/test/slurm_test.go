@@ -119,6 +119,29 @@ func TestSlurmGivesEachDeviceOneWorker(t *testing.T) {
 	}
 }
 
+func TestSlurmWorkersGetItsAddress(t *testing.T) {
+	for address, want := range map[string][]string{
+		"192.0.2.1": {"192.0.2.1"}, "2001:db8::1": {"[2001:db8::1]"}, "127.0.1.1": {},
+	} {
+		job := slurmJob{
+			variables: []string{"SLURM_JOB_ID=1", "SLURM_JOB_NAME=dpt", "SLURM_JOB_NUM_NODES=1"},
+			tasks:     []string{"SLURM_PROCID=0 SLURM_LAUNCH_NODE_IPADDR=" + address},
+		}
+		hosts := matches(`--coord (\S+):20001`, job.run(t))
+		require.NotEmpty(t, hosts)
+		assert.Equal(t, want, hosts[1:], "the first is the host name")
+	}
+}
+
+// Before driver 570, a process can use only the first MIG instance that it sees.
+func TestSlurmWorkersUseTheirFirstGPU(t *testing.T) {
+	job := slurmJob{
+		variables: []string{"SLURM_JOB_ID=1", "SLURM_JOB_NAME=dpt", "SLURM_JOB_NUM_NODES=1", "SLURM_GPUS_ON_NODE=2"},
+		tasks:     []string{"SLURM_PROCID=0 SLURM_LOCALID=0 SLURM_GTIDS=0 CUDA_VISIBLE_DEVICES=MIG-a,MIG-b"},
+	}
+	assert.ElementsMatch(t, []string{"MIG-a", "MIG-b"}, matches(`/gpu(\S+): dpt-worker --gpu=0`, job.run(t)))
+}
+
 func TestSlurmRequeuesOnlyItsOwnJob(t *testing.T) {
 	for _, job := range recordedJobs(t) {
 		id := valueIn(strings.Join(job.variables, " "), "SLURM_JOB_ID")
