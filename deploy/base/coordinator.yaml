@@ -35,6 +35,9 @@ spec:
     metadata:
       labels:
         app.kubernetes.io/component: coordinator
+      annotations:
+        # Otherwise the cluster autoscaler keeps this pod's node, which may have GPUs, after the job.
+        cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: tmp
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
