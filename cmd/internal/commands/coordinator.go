@@ -34,6 +34,11 @@ func buildCoordinator(bind binder) *cli.Command {
 		if err := o.check(cmd, &cfg); err != nil {
 			return err
 		}
+		if o.local {
+			if err := o.devices.Start(ctx, cfg.WaitTimeout, log.Logger(std.Err)); err != nil {
+				return err
+			}
+		}
 
 		cfg.Choices = o.job.Choices()
 		if cfg.Overwrite {

@@ -13,6 +13,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -55,6 +56,7 @@ type workerOptions struct {
 	stay              bool
 	waitTimeout       time.Duration
 	waiting           *clock.Timer // waiting limits the waits before worker.Run.
+	device            startingDevice
 	member            *auth.Member // member is nil without a token.
 	joined            atomic.Bool  // joined is set once a coordinator has admitted the worker.
 	cacheGB           float64
@@ -111,16 +113,15 @@ func Worker() *cli.Command {
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		ctx, giveUp := context.WithCancelCause(ctx)
 		defer giveUp(nil)
+		logger := f.log.Logger(std.Err)
+		f.device = f.startDevice(ctx, logger, giveUp)
 		f.waiting = clock.AfterFunc(cmp.Or(f.waitTimeout, math.MaxInt64), func() {
+			_, _ = f.device() // If the device is what the worker waits for, its own timeout names it.
 			giveUp(fmt.Errorf("%w at %s for %v", worker.ErrNoCoordinator, strings.Join(f.coord, ","), f.waitTimeout))
 		})
 		defer f.waiting.Stop()
 
-		err := f.start(ctx, cmd, std)
-		if errors.Is(err, model.ErrNoFallback) {
-			err = fmt.Errorf("%w; repair the GPU, or pass --cpu to train without it", err)
-		}
-		return classifyWorkerError(ctx, err)
+		return classifyWorkerError(ctx, f.start(ctx, cmd, logger, std.Err))
 	}
 
 	return cmd
@@ -143,6 +144,9 @@ func classifyWorkerError(ctx context.Context, err error) error {
 	if _, usage := errors.AsType[*cli.UsageError](err); usage {
 		return err
 	}
+	if errors.Is(err, model.ErrNoFallback) {
+		err = fmt.Errorf("%w; repair the GPU, or pass --cpu to train without it", err)
+	}
 	if errors.Is(err, worker.ErrNoCoordinator) {
 		err = fmt.Errorf("%w; unless the job has ended, check --coord and the coordinator's log, or raise "+
 			"--wait-timeout", err)
@@ -150,14 +154,25 @@ func classifyWorkerError(ctx context.Context, err error) error {
 	return &cli.FaultyError{Err: err}
 }
 
-// start obtains the worker's credentials and runs it.
-func (f *workerOptions) start(ctx context.Context, cmd *cli.Command, std cli.IO) error {
-	options, err := f.engine.WorkerOptions()
-	if err != nil {
-		return err
-	}
+// startingDevice waits until the worker's device has started, and returns its options.
+type startingDevice func() (model.Options, error)
 
-	logger := f.log.Logger(std.Err)
+// startDevice opens and tests the device in the background, and calls giveUp if that fails. A GPU can
+// take minutes, during which the worker must answer its liveness probe.
+func (f *workerOptions) startDevice(ctx context.Context, logger *slog.Logger, giveUp func(error)) startingDevice {
+	device := sync.OnceValues(func() (model.Options, error) {
+		options, err := flags.AwaitDevice(ctx, f.waitTimeout, logger, f.engine.WorkerOptions)
+		if err != nil {
+			giveUp(err)
+		}
+		return options, err
+	})
+	go func() { _, _ = device() }() // It returns when ctx ends.
+	return device
+}
+
+// start obtains the worker's credentials and runs it.
+func (f *workerOptions) start(ctx context.Context, cmd *cli.Command, logger *slog.Logger, progress io.Writer) error {
 	credentials, err := f.findCredentials(cmd)
 	if err != nil {
 		return err
@@ -168,7 +183,7 @@ func (f *workerOptions) start(ctx context.Context, cmd *cli.Command, std cli.IO)
 
 	f.endpoints = flags.Endpoints(f.coord)
 	return f.withCredentials(ctx, credentials, logger, func(ctx context.Context, secure *auth.Transport) error {
-		return f.run(ctx, options, secure, credentials.Mode(), logger, std.Err)
+		return f.run(ctx, secure, credentials.Mode(), logger, progress)
 	})
 }
 
@@ -183,8 +198,7 @@ func (f *workerOptions) check(cmd *cli.Command, credentials security.Credentials
 }
 
 func (f *workerOptions) run(
-	ctx context.Context, options model.Options, secure *auth.Transport, mode security.Mode, logger *slog.Logger,
-	progress io.Writer,
+	ctx context.Context, secure *auth.Transport, mode security.Mode, logger *slog.Logger, progress io.Writer,
 ) error {
 	// The port opens before the wait for the coordinator, or a liveness probe would kill a waiting worker.
 	port, err := f.monitor.Open("dpt-worker", secure, mode, logger, progress)
@@ -198,6 +212,11 @@ func (f *workerOptions) run(
 		port.Register(observer)
 		port.AddCheck("worker", observer.Ready)
 		port.SetLiveness(observer.Alive)
+	}
+
+	options, err := f.device()
+	if err != nil {
+		return err
 	}
 
 	ctx, leave, err := f.joinCluster(ctx)

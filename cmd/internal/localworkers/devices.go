@@ -2,11 +2,15 @@ package localworkers
 
 import (
 	"cmp"
+	"context"
 	"errors"
+	"log/slog"
 	"runtime"
 	"strconv"
+	"time"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/model"
 )
@@ -49,7 +53,16 @@ func (d *Devices) Check(cmd *cli.Command, nodes *int, local bool) error {
 		return cmd.Usagef("--gpus %d and --nodes %d, want one worker for each GPU", d.gpus, *nodes)
 	}
 
-	err := d.Options(0).Check()
+	return nil
+}
+
+// Start briefly opens the first worker's device, so that a job without one fails before it loads. It waits
+// as [flags.AwaitDevice] does.
+func (d *Devices) Start(ctx context.Context, limit time.Duration, logger *slog.Logger) error {
+	_, err := flags.AwaitDevice(ctx, limit, logger, func() (any, error) { return nil, d.Options(0).Check() })
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
 	if d.gpus > 0 && !errors.Is(err, model.ErrNoCUDA) && err != nil {
 		return &cli.FaultyError{Err: err} // Another machine's GPU may work.
 	}

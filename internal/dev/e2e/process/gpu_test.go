@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -107,6 +108,26 @@ func TestGPUThatDoesNotStart(t *testing.T) {
 	local := start(t, "dpt", "bench", "step", "--shape", "tiny", "--passes", "1")
 	local.mustEnd(0)
 	assert.Contains(t, local.stderr.String(), "the GPU does not start; using the CPU")
+}
+
+// A machine whose driver hangs is released, and can still train on its CPU.
+func TestGPUThatNeverStarts(t *testing.T) {
+	emulated.Use(t, emulated.Setting{Name: emulated.Init, Value: "-1"})
+	for _, p := range []*process{
+		start(t, "dpt-worker", "--gpu", "0", "--wait-timeout", "1s"),
+		start(t, "dpt-coord", smallJob(t.TempDir(), "--local", "--gpus", "1", "--wait-timeout", "1s")...),
+	} {
+		p.mustEnd(4)
+		assert.Contains(t, p.stderr.String(), "the GPU's driver has not responded for 1s")
+	}
+
+	patient := start(t, "dpt-worker", "--gpu", "0")
+	start(t, "dpt-coord", smallJob(t.TempDir(), "--local", "--steps", "1")...).mustEnd(0)
+	testutil.Eventually(t, "the worker's message", func() bool {
+		return strings.Contains(patient.stderr.String(), "waiting for the GPU to start")
+	})
+	require.NoError(t, patient.Process.Signal(syscall.SIGTERM))
+	patient.mustEnd(130)
 }
 
 func TestGPUCrashInCublasLt(t *testing.T) {

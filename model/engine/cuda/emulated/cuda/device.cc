@@ -4,6 +4,7 @@
 #include <cstdio>
 #include <cstdlib>
 #include <cstring>
+#include <unistd.h>
 
 using namespace emulated;
 
@@ -75,6 +76,7 @@ static int count() { return setting("DEVICES", 1); }
 
 API Result cuInit(unsigned) {
 	Locked l(lock);
+	while (setting("INIT", 0) < 0) pause();
 	if (long r = setting("INIT", count() ? 0 : 100)) return (Result)r;
 	started = true;
 	return success;

@@ -308,6 +308,8 @@ func TestOpenErrors(t *testing.T) {
 		{0, "DPT_LIBCUDA", "/nowhere/libcuda.so.1", `^found no NVIDIA driver \(/nowhere/libcuda.so.1: .*install it`},
 		{0, "DPT_LIBCUDA", empty, `^found no NVIDIA driver \(/.*: file too short.*or use the CPU`},
 		{0, emulated.Devices, "0", `^the NVIDIA driver finds no GPU \(CUDA error 100 .*nvidia-smi -L`},
+		{0, emulated.Init, "805", `Multi-Process Service is unavailable \(CUDA error 805`},
+		{0, emulated.Init, "808", `Multi-Process Service accepts no more clients`},
 		{0, emulated.Init, "802", `not ready \(CUDA error 802 .*nvidia-fabricmanager`},
 		{0, emulated.Init, "804", `CUDA error 804.*remove cuda-compat`},
 		{0, emulated.Init, "803", `different versions \(CUDA error 803 .*restart the machine`},

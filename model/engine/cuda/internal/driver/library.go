@@ -105,6 +105,12 @@ func startError(r result) error {
 	case C.CUDA_ERROR_SYSTEM_NOT_READY:
 		return fmt.Errorf("the NVIDIA driver is not ready (%w): start nvidia-fabricmanager, "+
 			"which machines with NVSwitch need", r)
+	case C.CUDA_ERROR_MPS_CONNECTION_FAILED, C.CUDA_ERROR_MPS_RPC_FAILURE, C.CUDA_ERROR_MPS_SERVER_NOT_READY:
+		return fmt.Errorf("the server of NVIDIA's Multi-Process Service is unavailable (%w): check "+
+			"nvidia-cuda-mps-control and CUDA_MPS_PIPE_DIRECTORY", r)
+	case C.CUDA_ERROR_MPS_MAX_CLIENTS_REACHED, C.CUDA_ERROR_MPS_MAX_CONNECTIONS_REACHED:
+		return fmt.Errorf("the server of NVIDIA's Multi-Process Service accepts no more clients (%w): "+
+			"run fewer processes on this GPU", r)
 	case C.CUDA_ERROR_STUB_LIBRARY:
 		return fmt.Errorf("libcuda.so.1 is a toolkit's stub (%w); remove the toolkit's stubs directory from "+
 			"LD_LIBRARY_PATH", r)
