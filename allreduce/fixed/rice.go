@@ -97,7 +97,7 @@ func toMultiples(multiples []int32, words []word) (shift uint8, ok bool) {
 
 	var lost uint64
 	multiples = multiples[:len(words)]
-	if shift >= 64 { // This is the usual case; see highUnit.
+	if shift >= 64 { // This is the usual case, because few gradients have a unit below 2^-32.
 		for i := range words {
 			v := int64(words[i].hi) >> (shift & 63)
 			lost |= uint64(v ^ int64(int32(v)))

@@ -1,9 +1,9 @@
 package fixed
 
 import (
-	"math"
 	"slices"
 
+	"github.com/dptune/dpt/internal/kernels"
 	"github.com/dptune/dpt/internal/parallel"
 )
 
@@ -13,7 +13,7 @@ import (
 // member computes it, so the result remains independent of the group.
 
 // RoundingBlock is the number of consecutive elements that share a unit.
-const RoundingBlock = 256
+const RoundingBlock = kernels.RoundingBlock
 
 // Rounding describes the precision of a vector. The zero value keeps it exact.
 type Rounding struct {
@@ -85,7 +85,7 @@ func (r Rounding) Round(values []float32) {
 	parallel.Ranges(len(r.Bits), r.Elements, func(first, end int) {
 		for i := first; i < end; i++ {
 			block := values[i*RoundingBlock : min((i+1)*RoundingBlock, r.Elements)]
-			roundBlock(block, r.Bits[i])
+			kernels.RoundBlock(block, r.Bits[i])
 		}
 	})
 }
@@ -111,53 +111,11 @@ func (a *Accumulator) RoundSums(lo, hi int) {
 	}
 
 	parallel.Ranges(blocksOf(hi-lo), hi-lo, func(first, end int) {
-		var buffer [RoundingBlock]float64
 		for i := first; i < end; i++ {
 			words := a.words[lo+i*RoundingBlock : min(lo+(i+1)*RoundingBlock, hi)]
-			values := buffer[:len(words)]
-			for j, w := range words {
-				values[j] = w.float64()
-			}
-			roundBlock(values, a.rounding.Bits[lo/RoundingBlock+i])
-			for j, v := range values {
-				words[j] = fromRounded(v)
-			}
+			kernels.Host.RoundFixed(halvesOf(words), a.rounding.Bits[lo/RoundingBlock+i])
 		}
 	})
 }
 
 func blocksOf(elements int) int { return (elements + RoundingBlock - 1) / RoundingBlock }
-
-// roundBlock rounds a block to multiples of the power of two nearest to 2^-bits of its RMS.
-func roundBlock[F float32 | float64](block []F, bits uint8) {
-	squares := sumOfSquares(block)
-	if !(squares > 0 && squares < math.Inf(1)) {
-		return
-	}
-
-	// The power of two at or below x·√2 is the one that is nearest to x on a logarithmic scale.
-	_, exponent := math.Frexp(math.Sqrt(2 * squares / float64(len(block))))
-
-	// The last bit of shifter is the unit, so adding it drops the lower bits.
-	shifter := math.Ldexp(1.5, 52+exponent-1-int(bits))
-	for i, v := range block {
-		block[i] = F(float64(float64(v)+shifter) - shifter)
-	}
-}
-
-// sumOfSquares sums in a fixed order. Four partial sums hide the latency of the additions.
-func sumOfSquares[F float32 | float64](values []F) float64 {
-	square := func(v F) float64 { return float64(float64(v) * float64(v)) }
-
-	var a, b, c, d float64
-	for ; len(values) >= 4; values = values[4:] {
-		a += square(values[0])
-		b += square(values[1])
-		c += square(values[2])
-		d += square(values[3])
-	}
-	for _, v := range values {
-		a += square(v)
-	}
-	return (a + b) + (c + d)
-}

@@ -42,15 +42,6 @@ func TestRound(t *testing.T) {
 	assert.True(t, math.IsNaN(float64(values[1])), "a NaN must reach the accumulator's range check")
 }
 
-func TestFromRoundedEqualsFromFloat64(t *testing.T) {
-	for exponent := -100; exponent < 28; exponent++ {
-		for _, multiple := range []float64{0, 1, -1, 5, -7} {
-			v := math.Ldexp(multiple, exponent)
-			require.Equal(t, fromFloat64(v), fromRounded(v), v)
-		}
-	}
-}
-
 func TestRoundedGaussianElementsTakeFewBits(t *testing.T) {
 	const n = 1 << 18
 	exact := gaussianValues(rand.New(rand.NewPCG(1, 2)), n, 0x1p-10)

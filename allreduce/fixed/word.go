@@ -107,22 +107,5 @@ func (w word) roundedShift(s uint) uint64 {
 	return q
 }
 
-// highUnit is the value of the last bit of a word's high half. Rounded gradients are usually
-// multiples of it, and convert faster for that.
-const highUnit = 1.0 / (1 << (fractionBits - 64))
-
-// fromRounded is fromFloat64 for a value that is likely to be a multiple of highUnit.
-func fromRounded(v float64) word {
-	if high := int64(v / highUnit); float64(high)*highUnit == v {
-		return word{hi: uint64(high)}
-	}
-	return fromFloat64(v)
-}
-
 // float64 returns the value of w, rounded to nearest even.
-func (w word) float64() float64 {
-	if w.lo == 0 {
-		return float64(int64(w.hi)) * highUnit
-	}
-	return kernels.FixedToFloat64(w.lo, w.hi)
-}
+func (w word) float64() float64 { return kernels.FixedToFloat64(w.lo, w.hi) }

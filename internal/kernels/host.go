@@ -10,6 +10,10 @@ import "unsafe"
 type Loops interface {
 	// AllFinite reports whether x has no NaN or infinity.
 	AllFinite(x []float32) bool
+	// Largest returns the largest magnitude in x, which is NaN if any element is.
+	Largest(x []float32) float32
+	// SumSquares returns the sum of the squares of x, as added in order in float64.
+	SumSquares(x []float32) float64
 	// Scale multiplies each element by factor.
 	Scale(x []float32, factor float32)
 	// AdamW updates len(grad) parameters and their first and second moments.
@@ -22,6 +26,11 @@ type Loops interface {
 	// DivideFixed sets each element of dst to [FixedToFloat64] of a number, divided by divisor.
 	DivideFixed(dst []float32, words []uint64, divisor float64)
 
+	// DividePair is AddFixed of a and b to zeros, followed by DivideFixed. Their magnitudes must be below
+	// 2^30. b may be nil.
+	DividePair(dst, a, b []float32, divisor float64)
+	// RoundFixed is [RoundBlock] for at most RoundingBlock fixed-point numbers, as converted to float64.
+	RoundFixed(words []uint64, bits uint8)
 	// AddColumns adds columns · weights to sum, modulo 2^32. columns is column-major, and has the
 	// shape [len(sum), len(weights)].
 	AddColumns(sum, columns, weights []int32)

@@ -30,6 +30,41 @@ static bool all_finite(const float *x, long n) {
 	return carries >> 31 == 0;
 }
 
+static float largest_magnitude(const float *x, long n) {
+	uint32_t largest = 0;
+	for (long i = 0; i < n; i++) {
+		uint32_t magnitude = BITS(uint32_t, x[i]) & 0x7fffffff;
+		largest = magnitude > largest ? magnitude : largest;
+	}
+	return BITS(float, largest);
+}
+
+// add_squares adds squares to sum in order, without waiting for each addition. While the sum keeps its exponent,
+// an addition rounds the square to a multiple of the sum's last bit, and such multiples add up exactly in any
+// order. Only a tie depends on the sum so far. With a tie or a new exponent, the loop is repeated one by one.
+static double add_squares(double sum, const float *x, long n) {
+	uint64_t exponent = BITS(uint64_t, sum) & 0x7ffull << 52, multiples = 0, exceptions = 0;
+	double power = BITS(double, exponent), half = power * 0x1p-53;
+	for (long i = 0; i < n; i++) {
+		double square = (double)x[i] * x[i], shifted = power + square, error = square - (shifted - power);
+		uint64_t multiple = BITS(uint64_t, shifted) - exponent;
+		multiples += multiple;
+		exceptions |= multiple >> 52 | (__builtin_fabs(error) == half);
+	}
+	uint64_t total = BITS(uint64_t, sum) + multiples;
+	if (!exceptions && total >> 52 == exponent >> 52 && sum - sum == 0) return BITS(double, total);
+
+	for (long i = 0; i < n; i++) sum += (double)x[i] * x[i];
+	return sum;
+}
+
+static double sum_squares(const float *x, long n) {
+	enum { RUN = 256 }; // The multiples of so many cannot overflow.
+	double sum = 0;
+	for (long i = 0; i < n; i += RUN) sum = add_squares(sum, x + i, min(RUN, n - i));
+	return sum;
+}
+
 static void scale_floats(float *x, long n, float factor) {
 	for (long i = 0; i < n; i++) x[i] *= factor;
 }
@@ -102,18 +137,58 @@ INLINE double small_to_double(uint64_t x) {
 	return BITS(double, x) - 0x1p52;
 }
 
-static void divide_fixed(float *restrict dst, const uint64_t *restrict words, long n, double divisor) {
+INLINE double fixed_to_double(uint64_t low, uint64_t high) {
 	const uint64_t low42 = (1ull << 42) - 1;
-	for (long i = 0; i < n; i++) {
-		uint64_t low = words[2 * i], high = words[2 * i + 1];
-		uint64_t middle = ((high << 22 | low >> 42) & low42) << 1, bottom = low & low42;
-		uint64_t large = -(uint64_t)((high + (1ull << 31)) >> 32 != 0);
-		middle |= (bottom + low42) >> 42 & large;
-		bottom &= ~large;
+	uint64_t middle = ((high << 22 | low >> 42) & low42) << 1, bottom = low & low42;
+	uint64_t large = -(uint64_t)((high + (1ull << 31)) >> 32 != 0);
+	middle |= (bottom + low42) >> 42 & large;
+	bottom &= ~large;
 
-		double top = small_to_double(high >> 20 ^ 1ull << 43) - 0x1p43; // This extends the sign.
-		double value = top * 0x1p-12 + small_to_double(middle) * 0x1p-55 + small_to_double(bottom) * 0x1p-96;
-		dst[i] = (float)(value / divisor);
+	double top = small_to_double(high >> 20 ^ 1ull << 43) - 0x1p43; // This extends the sign.
+	return top * 0x1p-12 + small_to_double(middle) * 0x1p-55 + small_to_double(bottom) * 0x1p-96;
+}
+
+static void divide_fixed(float *restrict dst, const uint64_t *restrict words, long n, double divisor) {
+	for (long i = 0; i < n; i++) dst[i] = (float)(fixed_to_double(words[2 * i], words[2 * i + 1]) / divisor);
+}
+
+// as_fixed rounds x to a multiple of 2⁻⁹⁶, as add_fixed does. Its result is never a negative zero.
+INLINE double as_fixed(float x) {
+	uint32_t bits = BITS(uint32_t, x);
+	uint32_t tiny = -((bits & 0x7fffffff) < FIXED_EXACT << 23);
+	uint32_t shifter_bits = (bits & 0x80000000) | (FIXED_EXACT << 23 & tiny);
+	float shifter = BITS(float, shifter_bits);
+	return (x + shifter) - shifter;
+}
+
+// The addition of two doubles rounds their exact sum once, as fixed_to_double does.
+static void divide_pair(float *restrict dst, const float *restrict a, const float *restrict b, long n, double divisor) {
+	if (b)
+		for (long i = 0; i < n; i++) dst[i] = (float)((as_fixed(a[i]) + as_fixed(b[i])) / divisor);
+	else
+		for (long i = 0; i < n; i++) dst[i] = (float)(as_fixed(a[i]) / divisor);
+}
+
+static void round_fixed(uint64_t *words, long n, int bits) {
+	double values[DPT_ROUNDING_BLOCK], parts[4] = {};
+	for (long i = 0; i < n; i++) values[i] = fixed_to_double(words[2 * i], words[2 * i + 1]);
+	for (long i = 0; i + 4 <= n; i += 4)
+		for (int j = 0; j < 4; j++) parts[j] += values[i + j] * values[i + j];
+	for (long i = n & ~3; i < n; i++) parts[0] += values[i] * values[i];
+
+	double squares = (parts[0] + parts[1]) + (parts[2] + parts[3]), root = sqrt_double(2 * squares / n);
+	long exponent = (long)(BITS(uint64_t, root) >> 52) - 1023 - bits, shift = exponent + 96;
+	if (!(squares > 0) || shift < 0) return;
+
+	uint64_t shifter_bits = (uint64_t)(1023 + 52 + exponent) << 52 | 1ull << 51;
+	double shifter = BITS(double, shifter_bits);
+	uint64_t keeps_low = -(uint64_t)(shift < 64);
+	for (long i = 0; i < n; i++) {
+		double shifted = values[i] + shifter;
+		uint64_t multiple = BITS(uint64_t, shifted) - shifter_bits, sign = -(multiple >> 63);
+		uint64_t low = multiple << (shift & 63), high = (multiple ^ sign) >> 1 >> (~shift & 63) ^ sign;
+		words[2 * i] = low & keeps_low;
+		words[2 * i + 1] = (high & keeps_low) | (low & ~keeps_low);
 	}
 }
 

@@ -7,6 +7,10 @@ package kernels
 // // Go cannot call a function pointer.
 // static bool call_all_finite(const dpt_kernels *t, const float *x, long n) { return t->all_finite(x, n); }
 //
+// static float call_largest(const dpt_kernels *t, const float *x, long n) { return t->largest(x, n); }
+//
+// static double call_sum_squares(const dpt_kernels *t, const float *x, long n) { return t->sum_squares(x, n); }
+//
 // static void call_scale(const dpt_kernels *t, float *x, long n, float factor) { t->scale_floats(x, n, factor); }
 //
 // static void call_adamw(const dpt_kernels *t, float *params, float *first, float *second, const float *grad,
@@ -20,6 +24,15 @@ package kernels
 //
 // static void call_divide_fixed(const dpt_kernels *t, float *dst, const uint64_t *words, long n, double divisor) {
 //	t->divide_fixed(dst, words, n, divisor);
+// }
+//
+// static void call_divide_pair(const dpt_kernels *t, float *dst, const float *a, const float *b, long n,
+//		double divisor) {
+//	t->divide_pair(dst, a, b, n, divisor);
+// }
+//
+// static void call_round_fixed(const dpt_kernels *t, uint64_t *words, long n, int bits) {
+//	t->round_fixed(words, n, bits);
 // }
 //
 // static void call_add_columns(const dpt_kernels *t, int32_t *sum, const int32_t *columns, const int32_t *weights,
@@ -53,6 +66,14 @@ func (t native) AllFinite(x []float32) bool {
 	return bool(C.call_all_finite(t.table, floats(x), C.long(len(x))))
 }
 
+func (t native) Largest(x []float32) float32 {
+	return float32(C.call_largest(t.table, floats(x), C.long(len(x))))
+}
+
+func (t native) SumSquares(x []float32) float64 {
+	return float64(C.call_sum_squares(t.table, floats(x), C.long(len(x))))
+}
+
 func (t native) Scale(x []float32, factor float32) {
 	C.call_scale(t.table, floats(x), C.long(len(x)), C.float(factor))
 }
@@ -75,6 +96,22 @@ func (t native) AddFixed(words []uint64, values []float32) (largest float32, ove
 func (t native) DivideFixed(dst []float32, words []uint64, divisor float64) {
 	n := len(dst)
 	C.call_divide_fixed(t.table, floats(dst), dataOf[C.uint64_t](words[:2*n]), C.long(n), C.double(divisor))
+}
+
+func (t native) DividePair(dst, a, b []float32, divisor float64) {
+	n := len(dst)
+	if b != nil {
+		b = b[:n]
+	}
+	C.call_divide_pair(t.table, floats(dst), floats(a[:n]), floats(b), C.long(n), C.double(divisor))
+}
+
+func (t native) RoundFixed(words []uint64, bits uint8) {
+	n := len(words) / 2
+	if n > C.DPT_ROUNDING_BLOCK {
+		panic("kernels: RoundFixed: more than one block")
+	}
+	C.call_round_fixed(t.table, dataOf[C.uint64_t](words), C.long(n), C.int(bits))
 }
 
 func (t native) AddColumns(sum, columns, weights []int32) {

@@ -13,6 +13,21 @@ func (Portable) AllFinite(x []float32) bool {
 	return !slices.ContainsFunc(x, func(v float32) bool { return v-v != 0 })
 }
 
+func (Portable) Largest(x []float32) float32 {
+	var largest uint32
+	for _, v := range x {
+		largest = max(largest, math.Float32bits(v)&^(1<<31))
+	}
+	return math.Float32frombits(largest)
+}
+
+func (Portable) SumSquares(x []float32) (sum float64) {
+	for _, v := range x {
+		sum += float64(float64(v) * float64(v))
+	}
+	return sum
+}
+
 func (Portable) Scale(x []float32, factor float32) {
 	for i := range x {
 		x[i] *= factor
@@ -72,6 +87,38 @@ func magnitudeToFixed(magnitude uint32) (low, high uint64) {
 func (Portable) DivideFixed(dst []float32, words []uint64, divisor float64) {
 	for i := range dst {
 		dst[i] = float32(FixedToFloat64(words[2*i], words[2*i+1]) / divisor)
+	}
+}
+
+func (p Portable) DividePair(dst, a, b []float32, divisor float64) {
+	for i := range dst {
+		var word [2]uint64
+		p.AddFixed(word[:], a[i:i+1])
+		if b != nil {
+			p.AddFixed(word[:], b[i:i+1])
+		}
+		p.DivideFixed(dst[i:i+1], word[:], divisor)
+	}
+}
+
+func (Portable) RoundFixed(words []uint64, bits uint8) {
+	var buffer [RoundingBlock]float64
+	values := buffer[:len(words)/2]
+	for i := range values {
+		values[i] = FixedToFloat64(words[2*i], words[2*i+1])
+	}
+	exponent, ok := unitOf(values, bits)
+	if !ok || exponent < -96 { // Such numbers are multiples of the unit already.
+		return
+	}
+
+	// The addition rounds to a multiple of the unit, and leaves that multiple in the low bits.
+	shifter := shifterOf(exponent)
+	shift := uint(exponent + 96)
+	for i, v := range values {
+		multiple := int64(math.Float64bits(v+shifter) - math.Float64bits(shifter))
+		words[2*i] = uint64(multiple << shift)
+		words[2*i+1] = uint64(multiple >> (64 - min(shift, 64)) << (max(shift, 64) - 64))
 	}
 }
 

@@ -33,6 +33,15 @@ func (in inputs) normal() float32 { return float32(in.NormFloat64()) }
 // anyFloat has any exponent, and often trailing zeros, which make ties.
 func (in inputs) anyFloat() float32 { return math.Float32frombits(in.Uint32() &^ (1<<in.IntN(24) - 1)) }
 
+// inRange has any magnitude below 2^30.
+func (in inputs) inRange() float32 {
+	for {
+		if v := in.anyFloat(); math.Abs(float64(v)) < 1<<30 {
+			return v
+		}
+	}
+}
+
 // word has runs of equal bits at both ends, which make carries and ties.
 func (in inputs) word() uint64 {
 	return uint64(int64(in.Uint64()<<in.IntN(65))>>in.IntN(64)) ^ in.Uint64N(2)
@@ -41,6 +50,36 @@ func (in inputs) word() uint64 {
 // loopCases returns each loop's results for n elements.
 var loopCases = map[string]func(l kernels.Loops, in inputs, n int) []any{
 	"AllFinite": func(l kernels.Loops, in inputs, n int) []any { return []any{l.AllFinite(generate(n, in.anyFloat))} },
+	"Largest":   func(l kernels.Loops, in inputs, n int) []any { return []any{l.Largest(generate(n, in.anyFloat))} },
+	"SumSquares": func(l kernels.Loops, in inputs, n int) []any {
+		// Few bits and a range of 2^60 in the squares make ties.
+		sparse := func() float32 { return float32(math.Ldexp(float64(in.IntN(8)), -in.IntN(30))) }
+		wide := func() float32 { return in.normal() * sparse() }
+		var sums []any
+		for _, next := range []func() float32{in.normal, in.anyFloat, sparse, wide} {
+			sums = append(sums, l.SumSquares(generate(37*n, next)))
+		}
+		return sums
+	},
+	"DividePair": func(l kernels.Loops, in inputs, n int) []any {
+		a, b := generate(n, in.inRange), generate(n, in.inRange)
+		for i := 0; i < n; i += 7 {
+			b[i] = -a[i]
+		}
+		both, one := make([]float32, n), make([]float32, n)
+		l.DividePair(both, a, b, float64(1+n%3))
+		l.DividePair(one, a, nil, float64(1+n%3))
+		return []any{both, one}
+	},
+	"RoundFixed": func(l kernels.Loops, in inputs, n int) []any {
+		words := make([]uint64, 2*(n+n%2*100))
+		scale := float32(math.Ldexp(1, n*5/6-100))
+		for range 3 {
+			kernels.Portable{}.AddFixed(words, generate(len(words)/2, func() float32 { return scale * in.normal() }))
+		}
+		l.RoundFixed(words, uint8(n%14))
+		return []any{words}
+	},
 	"Scale": func(l kernels.Loops, in inputs, n int) []any {
 		x := generate(n, in.normal)
 		l.Scale(x, in.Float32())
@@ -107,5 +146,21 @@ func TestFixedToFloat64RoundsOnce(t *testing.T) {
 		if got := kernels.FixedToFloat64(low, high) * 0x1p96; got != want {
 			require.Equal(t, want, got, "%016x %016x", high, low)
 		}
+	}
+}
+
+func TestRoundFixedRoundsLikeFloats(t *testing.T) {
+	in := inputs{rand.New(rand.NewPCG(1, 3))}
+	for exponent := -70; exponent < 25; exponent++ {
+		scale := float32(math.Ldexp(1, exponent))
+		values := generate(1+in.IntN(kernels.RoundingBlock), func() float32 { return scale * in.normal() })
+		bits := uint8(in.IntN(14))
+		got, want := make([]uint64, 2*len(values)), make([]uint64, 2*len(values))
+
+		kernels.Host.AddFixed(got, values)
+		kernels.Host.RoundFixed(got, bits)
+		kernels.RoundBlock(values, bits)
+		kernels.Host.AddFixed(want, values)
+		require.Equal(t, want, got, "2^%d", exponent)
 	}
 }

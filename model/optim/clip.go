@@ -9,13 +9,7 @@ import (
 
 // GlobalNorm returns the Euclidean norm of g, summed in float64 in the order of
 // g. It is finite if all of g is.
-func GlobalNorm(g []float32) float64 {
-	var sum float64
-	for _, x := range g {
-		sum += float64(float64(x) * float64(x))
-	}
-	return math.Sqrt(sum)
-}
+func GlobalNorm(g []float32) float64 { return math.Sqrt(kernels.Host.SumSquares(g)) }
 
 // ClipGlobalNorm scales g so that its norm does not exceed max, as torch's
 // clip_grad_norm_ does: by min(1, max/(norm+1e-6)). It returns the norm before

@@ -58,32 +58,51 @@ func decompose(rows [][]float64) (left [][]float64, values []float64, right [][]
 	return left, values, right
 }
 
-// sweep rotates every pair of rows that is not orthogonal, and reports whether
-// there was one.
+// turn is a rotation of the rows p and q.
+type turn struct {
+	p, q       int
+	zeta, c, s float64 // See angleOf.
+}
+
+// sweep rotates every pair of rows that is not orthogonal, and reports whether there was one.
+//
+// The pairs with the same p+q have no row in common. Taking them together gives the result of the order by
+// p and then q, and lets the CPU overlap their divisions and square roots.
 func sweep(rows, rotation [][]float64) bool {
 	const tolerance = 1e-15
 	turned := false
-	for p := range rows {
-		for q := p + 1; q < len(rows); q++ {
-			alpha, beta, gamma := dots(rows[p], rows[q])
+	turns := make([]turn, 0, len(rows)/2)
+	for sum := 1; sum <= 2*len(rows)-3; sum++ {
+		turns = turns[:0]
+		for p := max(0, sum-len(rows)+1); p < sum-p; p++ {
+			alpha, beta, gamma := dots(rows[p], rows[sum-p])
 			if math.Abs(gamma) <= float64(tolerance*math.Sqrt(float64(alpha*beta))) {
 				continue
 			}
-
-			turned = true
 			zeta := (beta - alpha) / float64(2*gamma)
-			t := 1 / (math.Abs(zeta) + math.Sqrt(1+float64(zeta*zeta)))
-			if zeta < 0 {
-				t = -t
-			}
-			c := 1 / math.Sqrt(1+float64(t*t))
-			s := float64(c * t)
-			rotate(rows[p], rows[q], c, s)
-			rotate(rotation[p], rotation[q], c, s)
+			turns = append(turns, turn{p: p, q: sum - p, zeta: zeta})
+		}
+
+		for i := range turns {
+			turns[i].c, turns[i].s = angleOf(turns[i].zeta)
+		}
+		for _, t := range turns {
+			rotate(rows[t.p], rows[t.q], t.c, t.s)
+			rotate(rotation[t.p], rotation[t.q], t.c, t.s)
+			turned = true
 		}
 	}
-
 	return turned
+}
+
+// angleOf returns the cosine and sine of the smaller angle whose double has the cotangent zeta.
+func angleOf(zeta float64) (c, s float64) {
+	t := 1 / (math.Abs(zeta) + math.Sqrt(1+float64(zeta*zeta)))
+	if zeta < 0 {
+		t = -t
+	}
+	c = 1 / math.Sqrt(1+float64(t*t))
+	return c, float64(c * t)
 }
 
 // dots returns x·x, y·y and x·y. One loop overlaps the latencies of their sums.
