@@ -192,15 +192,17 @@ func TestGPUAllocationFailuresInFineTuning(t *testing.T) {
 	t.Setenv(noCublasLt.Name, noCublasLt.Value)
 	sweepAllocations(t, b, undisturbed, func(seed int) func(*Backbone) (any, error) {
 		weights := nn.RandomTensor(uint64(seed), "weights", []int{b.Weights()}, 0, 0.1)
-		loaded, err := b.train(make([]float32, len(weights)))
+		b.SetWeights(make([]float32, len(weights)))
+		loaded, err := b.train()
 		require.NoError(t, err)
 		loaded.trainer.Model().ReleaseMemory()
 		return func(b *Backbone) (any, error) {
-			result, grad, err := b.WeightsLossGrad(weights, shortPairs()[:1], nil)
+			b.SetWeights(weights)
+			result, grad, err := b.WeightsLossGrad(shortPairs()[:1], nil)
 			if err != nil {
 				return nil, err
 			}
-			outputs, evaluation, err := b.WeightsEvaluate(weights, shortPairs()[:1], 1)
+			outputs, evaluation, err := b.WeightsEvaluate(shortPairs()[:1], 1)
 			return []any{result, grad, outputs, evaluation}, err
 		}
 	})

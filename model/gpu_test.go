@@ -12,6 +12,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/dptune/dpt/internal/testutil"
+	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/engine/cuda/emulated"
 )
 
@@ -171,6 +173,9 @@ func TestGPUSelfTestDetectsFaults(t *testing.T) {
 		{f32, "shared_keys_f32", "SharedAttentionBackward"},
 		{f32, "merge_attention", "MergeAttention"},
 		{f32, "argmax", "Argmax"},
+		{f32, "matmul_f32_spans", "LinearWeightGradients"},
+		{f32, "products", "AddToSum"},
+		{f32, "sum_fixed", "AddToSum"},
 	} {
 		t.Run(c.kernel, func(t *testing.T) {
 			emulated.Use(t, emulated.Setting{Name: emulated.DisabledKernel, Value: c.kernel}, noCublasLt)
@@ -184,6 +189,50 @@ func TestGPUSelfTestDetectsFaults(t *testing.T) {
 	name := openWith(t, goldenDir, Options{}).EngineName()
 	assert.Falsef(t, strings.HasPrefix(name, "cuda"), "got engine %q", name)
 	assert.Contains(t, name, "NormBackward differs", "want a CPU engine and the failed op")
+}
+
+func TestGPUSelfTestChecksPooling(t *testing.T) {
+	emulated.Use(t, emulated.Setting{Name: emulated.DisabledKernel, Value: "means"}, noCublasLt)
+	_, err := Open("parity/testdata/encoders/bert", Options{Device: GPU(0), DType: f32})
+	assert.ErrorContains(t, err, "the result of DownloadMeans")
+}
+
+// lostGradient is an engine that loses the prompt's gradient whenever the host has not waited for the
+// previous op, so that the comparison of the ops cannot see it.
+type lostGradient struct {
+	engine.Trainer
+	waited bool
+}
+
+func (e *lostGradient) DownloadFloat32(dst []float32, src engine.Tensor) error {
+	e.waited = true
+	return e.Trainer.DownloadFloat32(dst, src)
+}
+
+func (e *lostGradient) NormBackward(dx, dy, x, r engine.Tensor, g engine.NormWeight) {
+	e.waited = false
+	e.Trainer.NormBackward(dx, dy, x, r, g)
+}
+
+func (e *lostGradient) EmbedBackward(dprompt, dx engine.Tensor, ids engine.Index) {
+	if e.waited {
+		e.Trainer.EmbedBackward(dprompt, dx, ids)
+	}
+}
+
+func TestGPUDoctorRejectsAGradientOfZeros(t *testing.T) {
+	testutil.Extended(t)
+	emulated.Use(t, noCublasLt)
+	wrap := func(e engine.Engine) engine.Engine { return &lostGradient{Trainer: e.(engine.Trainer)} }
+	v, err := Verify(reluDir, Options{Device: GPU(0), DType: bf16, Wrap: wrap})
+	require.NoError(t, err)
+
+	passed := map[string]bool{}
+	for _, check := range v.Checks {
+		passed[check.Subject] = check.Passed
+	}
+	assert.Equal(t, map[string]bool{"ops": true, "repetition": false, "loss": true, "gradient": false, "decoding": true},
+		passed)
 }
 
 // If cuBLASLt's backward matmuls return zeros, the gradients must still match the CPU's.

@@ -1,11 +1,8 @@
 package model
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
-	"slices"
-	"unsafe"
 
 	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/model/adapter"
@@ -17,7 +14,7 @@ import (
 type fullTraining struct {
 	eng     engine.Engine
 	trainer nn.Trainer
-	weights []float32
+	stale   bool // The trainer has older weights than those of SetWeights.
 }
 
 // FineTunable returns an error unless the architecture supports full fine-tuning.
@@ -33,19 +30,28 @@ func FineTunable(arch nn.Architecture) (nn.FineTunable, error) {
 // vector, ordered as in [nn.FineTunable]. It returns 0 if the architecture cannot be fine-tuned.
 func (b *Backbone) Weights() int { return b.info.Parameters }
 
-// WeightsLossGrad computes losses using the given weights and no prompt, and returns the gradient
-// with respect to the weights. It runs in a single pass and ignores Options.MaxMemory. It reuses
+// SetWeights sets the weights of WeightsLossGrad and WeightsEvaluate. It keeps the slice, and must be called
+// again whenever that has changed.
+func (b *Backbone) SetWeights(weights []float32) {
+	b.fullWeights = weights
+	if b.full != nil {
+		b.full.stale = true
+	}
+}
+
+// WeightsLossGrad computes losses using the weights of SetWeights and no prompt, and returns the
+// gradient with respect to the weights. It runs in a single pass and ignores Options.MaxMemory. It reuses
 // into for the gradient if its length matches.
-func (b *Backbone) WeightsLossGrad(weights []float32, pairs []Pair, into []float32) (Result, []float32, error) {
-	f, err := b.train(weights)
+func (b *Backbone) WeightsLossGrad(pairs []Pair, into []float32) (Result, []float32, error) {
+	f, err := b.train()
 	if err != nil {
 		return Result{}, nil, err
 	}
 
 	res := newResult(adapter.Weights{}, pairs)
 	grad := into
-	if len(grad) != len(weights) {
-		grad = make([]float32, len(weights))
+	if len(grad) != b.Weights() {
+		grad = make([]float32, b.Weights())
 	}
 	if err := f.trainer.LossGrad(pairs, res.Losses, grad); err != nil {
 		return Result{}, nil, b.discardIfFailed(err)
@@ -60,9 +66,9 @@ func (b *Backbone) WeightsLossGrad(weights []float32, pairs []Pair, into []float
 	return res, grad, nil
 }
 
-// WeightsEvaluate is like Evaluate, but uses the given weights and no prompt.
-func (b *Backbone) WeightsEvaluate(weights []float32, pairs []Pair, maxNew int) ([][]int32, Result, error) {
-	f, err := b.train(weights)
+// WeightsEvaluate is like Evaluate, but uses the weights of SetWeights and no prompt.
+func (b *Backbone) WeightsEvaluate(pairs []Pair, maxNew int) ([][]int32, Result, error) {
+	f, err := b.train()
 	if err != nil {
 		return nil, Result{}, err
 	}
@@ -79,8 +85,9 @@ func (b *Backbone) WeightsEvaluate(weights []float32, pairs []Pair, maxNew int) 
 	return out, res, nil
 }
 
-// train loads weights into the trainable model, creating it on first use.
-func (b *Backbone) train(weights []float32) (*fullTraining, error) {
+// train returns the trainable model with the current weights. It creates the model on first use.
+func (b *Backbone) train() (*fullTraining, error) {
+	weights := b.fullWeights
 	arch, err := FineTunable(b.arch)
 	if err != nil {
 		return nil, err
@@ -90,11 +97,11 @@ func (b *Backbone) train(weights []float32) (*fullTraining, error) {
 	}
 
 	if f := b.full; f != nil {
-		if bytes.Equal(memoryOf(f.weights), memoryOf(weights)) {
-			return f, nil
+		if f.stale {
+			err = f.trainer.Set(weights)
+			f.stale = err != nil
 		}
-		f.weights = append(f.weights[:0], weights...)
-		return f, f.trainer.Set(weights)
+		return f, err
 	}
 
 	// A fallback to another engine would leave the numerics class.
@@ -111,7 +118,7 @@ func (b *Backbone) train(weights []float32) (*fullTraining, error) {
 	}
 
 	trainer.Model().SetInterrupted(b.opt.Interrupted)
-	b.full = &fullTraining{eng: eng, trainer: trainer, weights: slices.Clone(weights)}
+	b.full = &fullTraining{eng: eng, trainer: trainer}
 	return b.full, nil
 }
 
@@ -123,11 +130,6 @@ func (b *Backbone) discardIfFailed(err error) error {
 		b.full = nil
 	}
 	return err
-}
-
-// memoryOf returns the memory of x, which compares several times faster than its elements.
-func memoryOf(x []float32) []byte {
-	return unsafe.Slice((*byte)(unsafe.Pointer(unsafe.SliceData(x))), 4*len(x))
 }
 
 func (f *fullTraining) close() error {

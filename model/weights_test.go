@@ -36,20 +36,21 @@ func TestWeights(t *testing.T) {
 		assert.LessOrEqualf(t, d, 1e-5, "%s: loss %v, want %v", what, got, want)
 	}
 
-	res, grad, err := b.WeightsLossGrad(own, pairs, nil)
+	b.SetWeights(own)
+	res, grad, err := b.WeightsLossGrad(pairs, nil)
 	require.NoError(t, err)
 	used := slices.Repeat([]float32{7}, len(own))
-	_, same, err := b.WeightsLossGrad(own, pairs, used)
+	_, same, err := b.WeightsLossGrad(pairs, used)
 	require.NoError(t, err, "a gradient in used memory")
 	assert.Same(t, &used[0], &same[0], "a gradient in used memory")
 	assert.Equal(t, grad, same, "a gradient in used memory")
 
 	near("own weights", res.Loss, frozen.Loss)
-	// Update the weights in place, to check that changes to the same slice are detected.
 	for i, g := range grad {
 		own[i] -= 1e-4 * g
 	}
-	outputs, after, err := b.WeightsEvaluate(own, pairs, 3)
+	b.SetWeights(own)
+	outputs, after, err := b.WeightsEvaluate(pairs, 3)
 	require.NoError(t, err, "after a step downhill")
 	assert.Len(t, outputs, len(pairs), "after a step downhill")
 	assert.Less(t, after.Loss, res.Loss, "after a step downhill")
@@ -58,9 +59,11 @@ func TestWeights(t *testing.T) {
 	require.NoError(t, err)
 	assert.Equal(t, frozen.Losses, again.Losses)
 
-	_, _, err = b.WeightsLossGrad(own[1:], pairs, nil)
+	b.SetWeights(own[1:])
+	_, _, err = b.WeightsLossGrad(pairs, nil)
 	assert.Error(t, err, "too few weights were accepted")
 
-	_, _, err = b.WeightsEvaluate(own, []Pair{{Source: []int32{-1}}}, 1)
+	b.SetWeights(own)
+	_, _, err = b.WeightsEvaluate([]Pair{{Source: []int32{-1}}}, 1)
 	assert.Error(t, err, "an id outside the vocabulary was accepted")
 }

@@ -96,7 +96,7 @@ func newTestTrainer(n int) *trainer {
 	}
 	cache := new(contributionCache).forJob("job")
 	return &trainer{
-		hashed:   alreadyHashed(),
+		hashed: alreadyHashed(), digest: ids.Digest{1},
 		workerID: "w", adapter: a, trainable: fullFineTuning{}, contributions: cache, watchdog: new(watchdog),
 	}
 }

@@ -106,7 +106,11 @@ func (t *trainer) step(ctx context.Context, io stepIO, p *coordpb.Plan) (*coordp
 
 	// A blob is stored before the report is sent, because the leader evicts a worker that reports a
 	// state which it has not received.
-	t.hashInBackground(r, p.AttachState && !p.StoreState)
+	if p.SkipDigest && !p.StoreState {
+		r.StateDigest = make([]byte, len(t.digest))
+	} else {
+		t.hashInBackground(r, p.AttachState && !p.StoreState)
+	}
 	if p.StoreState {
 		if err := t.storeState(ctx, io.blobs, p.Generation); err != nil {
 			return nil, err

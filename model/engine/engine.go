@@ -347,22 +347,6 @@ func QueryGroup(q, k Tensor, heads int) int {
 	return q.Cols() / k.Cols()
 }
 
-// Masker is an Engine that can skip the gradients that a ReLU discards.
-type Masker interface {
-	// LinearBackwardMasked is LinearBackward without accumulation, except that the elements of dx
-	// outside needed may be set to 0. Rounding may differ from that of LinearBackward.
-	LinearBackwardMasked(dx, dy Tensor, w Linear, needed Mask)
-}
-
-// LinearBackwardMasked calls the method of [Masker] if e has it, and LinearBackward otherwise.
-func LinearBackwardMasked(e Engine, dx, dy Tensor, w Linear, needed Mask) {
-	if m, ok := e.(Masker); ok {
-		m.LinearBackwardMasked(dx, dy, w, needed)
-		return
-	}
-	e.LinearBackward(dx, dy, w, false)
-}
-
 // Observer is an Engine that attributes ops to named phases, for profiling.
 type Observer interface {
 	// Part starts the named phase. An empty name ends the current one.

@@ -94,14 +94,14 @@ func (m *network) attentionForward(ws engine.Workspace, layer int, b *batch, x n
 // attentionBackward backpropagates dx through the sublayer, in place. visit may read or add to
 // the gradient [key rows, 2·kv] of the keys and values that the layer attended to.
 func (m *network) attentionBackward(
-	layer int, b *batch, s *attentionSaved, dx engine.Tensor, visit func(layer int, dkeys engine.Tensor),
-) {
+	layer int, b *batch, s *attentionSaved, dx nn.Gradient, visit func(layer int, dkeys engine.Tensor),
+) nn.Gradient {
 	m.Tmp.Reset()
 	c := &m.cfg
 	w := &m.layers[layer].attention
 	n := len(b.ids)
 
-	dout := m.LinearBackward(engine.Narrow, dx, s.out, w.o)
+	dout := m.LinearBackward(engine.Narrow, dx.Operand, s.out, w.o)
 	keys := m.keys(b, layer, m.keysAndValues(s.qkv))
 	dqkv := m.Tmp.Tensor(engine.Narrow, n, s.qkv.Cols())
 
@@ -114,7 +114,7 @@ func (m *network) attentionBackward(
 		b.segments, nil, c.Heads)
 
 	dkeys := m.Zeros(m.Tmp, keys.Rows(), keys.Cols())
-	rows := slices.Repeat(complemented(engine.Span{Len: keys.Rows()}), groupSize)
+	rows := slices.Repeat(nn.AppendComplemented(nil, engine.Span{Len: keys.Rows()}), groupSize)
 	m.Engine.EmbedBackward(dkeys, terms, m.Tmp.Index(rows))
 
 	visit(layer, dkeys)
@@ -129,5 +129,5 @@ func (m *network) attentionBackward(
 		m.Engine.GatherRows(m.heads(dqkv, 0, normalized), m.heads(dprojected, 0, normalized), b.all)
 	}
 	dy := m.LinearBackward(engine.Wide, dqkv, s.norm.Y, w.qkv)
-	m.NormBackward(dx, dy, s.norm, w.norm)
+	return m.NormBackward(dx.Sum, dy, s.norm, w.norm)
 }

@@ -80,11 +80,3 @@ func (m *network) keys(b *batch, layer int, own engine.Tensor) engine.Tensor {
 	return keys
 }
 
-// complemented returns the index with which Engine.EmbedBackward adds to the rows of a span.
-func complemented(span engine.Span) []int32 {
-	rows := nn.AppendRows(nil, span)
-	for i := range rows {
-		rows[i] = ^rows[i]
-	}
-	return rows
-}

@@ -37,7 +37,7 @@ func (m *network) BeginPrompt(p *nn.Prompt) {
 	if s.length > prefix.Len {
 		b := &batch{prompt: p.X, context: s.keys}
 		all := nn.AppendRows(nil, engine.Span{Len: s.length})
-		m.add(b, prefix, complemented(engine.Span{Len: p.Length}), p.CommonPrefix)
+		m.add(b, prefix, nn.AppendComplemented(nil, engine.Span{Len: p.Length}), p.CommonPrefix)
 		b.keep = func(keys engine.Tensor) { s.keys = append(s.keys, m.Gather(m.Call, keys, all)) }
 		s.keys = nil
 		_, s.trace = m.forward(b, m.Call)
@@ -70,7 +70,7 @@ func (m *network) EndPrompt(p *nn.Prompt) {
 		m.MicroBatch = []int{i}
 
 		dx := m.Zeros(m.Batch, len(s.batch.ids), m.cfg.Dim)
-		all := m.Batch.Index(complemented(s.gradRows(0)))
+		all := m.Batch.Index(nn.AppendComplemented(nil, s.gradRows(0)))
 		m.backward(s.trace, dx, func(layer int, dkeys engine.Tensor) {
 			m.Engine.EmbedBackward(dkeys, accumulated(layer), all)
 			if p.Prefix != nil {

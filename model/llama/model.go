@@ -76,10 +76,11 @@ func (m *network) forward(b *batch, train engine.Workspace) (nn.Stream, trace) {
 
 // backward backpropagates dx through the layers, in place. See attentionBackward for visit.
 func (m *network) backward(t trace, dx engine.Tensor, visit func(layer int, dkeys engine.Tensor)) {
+	g := nn.Gradient{Sum: dx, Operand: dx}
 	for i := range slices.Backward(m.layers) {
 		m.Poll()
-		m.FeedForwardBackward(&m.layers[i].ff, &t.saved[i].ff, dx)
-		m.attentionBackward(i, t.batch, &t.saved[i].attention, dx, visit)
+		g = m.FeedForwardBackward(&m.layers[i].ff, &t.saved[i].ff, g)
+		g = m.attentionBackward(i, t.batch, &t.saved[i].attention, g, visit)
 	}
 }
 
@@ -139,7 +140,7 @@ func (m *network) Backward(_ *nn.Input, dhidden engine.Tensor) {
 	// Each example has its own copy of the common prefix's keys, so examples are summed in order.
 	to := make([]int32, len(b.contextRows))
 	for i, keys := range b.spec.KV {
-		copy(to[keys.Start:], complemented(m.common.gradRows(m.MicroBatch[i])))
+		copy(to[keys.Start:], nn.AppendComplemented(nil, m.common.gradRows(m.MicroBatch[i])))
 	}
 
 	index := m.Batch.Index(to)

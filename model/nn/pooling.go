@@ -56,30 +56,24 @@ func (m *Model) pool(hidden engine.Tensor, spans []engine.Span, length func(i in
 	d := m.info.Dim
 	c := &m.info.Pooling
 	windows := make([]pooled, len(spans))
+	rows := make([]engine.Span, len(spans))
 	for i, span := range spans {
-		windows[i].rows = c.pooledRows(span, length(i))
+		rows[i] = c.pooledRows(span, length(i))
+		windows[i].rows = rows[i]
 	}
 
-	// If each window needs only one row, download only those. Row i then belongs to window i.
-	singleRows := c.Mode == FirstToken || c.Mode == LastToken
-	if singleRows {
-		hidden = m.pass.gatherFirstRows(hidden, windows)
+	if c.Mode == Max {
+		states := m.pass.fetch(hidden)
+		for i, span := range rows {
+			windows[i].values, windows[i].argmax = columnMaxima(states[span.Start*d:][:span.Len*d], d)
+		}
+		return windows
 	}
-	states := m.pass.fetch(hidden)
 
+	means := make([]float64, len(rows)*d)
+	m.pass.check(engine.DownloadMeans(m.pass.Engine, m.pass.Tmp, means, hidden, rows))
 	for i := range windows {
-		s := &windows[i]
-		first := s.rows.Start
-		if singleRows {
-			first = i
-		}
-
-		values := states[first*d:][:s.rows.Len*d]
-		if c.Mode == Max {
-			s.values, s.argmax = columnMaxima(values, d)
-		} else {
-			s.values = columnMeans(values, d)
-		}
+		windows[i].values = means[i*d:][:d:d]
 	}
 	return windows
 }
@@ -95,18 +89,6 @@ func (c *Pooling) pooledRows(span engine.Span, n int) engine.Span {
 	default:
 		return engine.Span{Start: end - n, Len: n}
 	}
-}
-
-// gatherFirstRows copies the first pooled row of each window to scratch memory.
-func (p *Pass) gatherFirstRows(hidden engine.Tensor, windows []pooled) engine.Tensor {
-	rows := make([]int32, len(windows))
-	for i, s := range windows {
-		rows[i] = int32(s.rows.Start)
-	}
-
-	gathered := p.Tmp.Tensor(engine.Wide, len(rows), hidden.Cols())
-	p.Engine.GatherRows(gathered, hidden, p.Tmp.Index(rows))
-	return gathered
 }
 
 // project applies the dense layers and the normalization to pooled hidden states.
@@ -145,34 +127,47 @@ func (c *Pooling) projectBackward(s projected, dx []float64) []float64 {
 	return dx
 }
 
-// poolBackward writes the gradient of the pooled rows to dhidden [rows, Dim], which must be zero
-// there. The gradient of s.values is scale·dx.
-func (c *Pooling) poolBackward(dhidden []float32, s pooled, dx []float64, scale float64) {
-	d := len(dx)
-	for j, row := range s.argmax { // Only the mode Max has these.
-		dhidden[(s.rows.Start+row)*d+j] = float32(scale * dx[j])
-	}
+// poolGradient is the gradient of the hidden states that a pass has pooled. All rows of a mean have the
+// same one, so only the distinct rows are uploaded. Its buffers are reused.
+type poolGradient struct {
+	distinct []float32 // The first row is zero.
+	rows     []int32   // rows has the distinct row of each hidden state.
+}
 
-	if c.Mode == Max {
+// reset makes the gradient of n hidden states zero, which it stays for prompt vectors.
+func (g *poolGradient) reset(n, dim int) {
+	g.distinct = append(g.distinct[:0], make([]float32, dim)...)
+	g.rows = append(g.rows[:0], make([]int32, n)...)
+}
+
+// add sets the gradient of a window's rows, given that of its values, which is scale·dx.
+func (g *poolGradient) add(s pooled, dx []float64, scale float64) {
+	d := len(dx)
+	rows := g.rows[s.rows.Start:][:s.rows.Len]
+	if s.argmax == nil {
+		for i := range rows {
+			rows[i] = int32(len(g.distinct) / d)
+		}
+		g.distinct = appendScaled(g.distinct, dx, scale/float64(len(rows)))
 		return
 	}
 
-	for row := s.rows.Start; row < s.rows.Start+s.rows.Len; row++ {
-		appendScaled(dhidden[:row*d], dx, scale/float64(s.rows.Len)) // Appending overwrites the row in place.
+	for j, row := range s.argmax {
+		if rows[row] == 0 {
+			rows[row] = int32(len(g.distinct) / d)
+			g.distinct = append(g.distinct, make([]float32, d)...)
+		}
+		g.distinct[int(rows[row])*d+j] = float32(scale * dx[j])
 	}
 }
 
-func columnMeans(values []float64, cols int) []float64 {
-	mean := make([]float64, cols)
-	for row := range slices.Chunk(values, cols) {
-		for j, v := range row {
-			mean[j] += v
-		}
-	}
-	for j := range mean {
-		mean[j] /= float64(len(values) / cols)
-	}
-	return mean
+// upload returns the gradient as a tensor of the pass.
+func (g *poolGradient) upload(p *Pass, dim int) engine.Tensor {
+	distinct := p.Tmp.Tensor(engine.Wide, len(g.distinct)/dim, dim)
+	p.Engine.Upload(distinct, g.distinct)
+	dhidden := p.Batch.Tensor(engine.Wide, len(g.rows), dim)
+	p.Engine.GatherRows(dhidden, distinct, p.Tmp.Index(g.rows))
+	return dhidden
 }
 
 // columnMaxima returns the maximum of each column and its first row. It propagates NaN.

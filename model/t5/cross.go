@@ -67,13 +67,14 @@ func (m *network) crossAttentionForward(
 func (m *network) crossAttentionBackward(
 	w *crossAttention,
 	s *crossSaved,
-	dx, denc engine.Tensor,
+	dx nn.Gradient,
+	denc engine.Tensor,
 	in *crossInput,
 	sources []engine.Span,
 	needInputGrad bool,
-) {
+) nn.Gradient {
 	m.Tmp.Reset()
-	dout := m.LinearBackward(engine.Narrow, dx, s.out, w.o)
+	dout := m.LinearBackward(engine.Narrow, dx.Operand, s.out, w.o)
 	dq := m.Tmp.Tensor(engine.Narrow, dout.Rows(), dout.Cols())
 	memory := 0
 	if n := in.absorbed; n > 0 {
@@ -103,8 +104,8 @@ func (m *network) crossAttentionBackward(
 	}
 
 	if !needInputGrad {
-		return
+		return dx
 	}
 	dy := m.LinearBackward(engine.Wide, dq, s.norm.Y, w.q)
-	m.NormBackward(dx, dy, s.norm, w.norm)
+	return m.NormBackward(dx.Sum, dy, s.norm, w.norm)
 }

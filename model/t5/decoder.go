@@ -58,27 +58,26 @@ func (m *network) decoderBackward(in *decoderInput, source *nn.Input, dy engine.
 		denc = m.Zeros(m.Batch, in.sourceRows, m.cfg.DModel)
 	}
 
-	dx := m.Zeros(m.Batch, dy.Rows(), m.cfg.DModel)
 	if m.cfg.ScaleOutput {
 		m.Engine.Scale(dy, m.cfg.outputScale())
 	}
 
-	m.NormBackward(dx, dy, in.final, m.decoderNorm)
+	dx := m.NormBackward(m.Zeros(m.Batch, dy.Rows(), m.cfg.DModel), dy, in.final, m.decoderNorm)
 	for i := len(m.decoder) - 1; i >= 0; i-- {
 		m.Poll()
 		layer := &m.decoder[i]
 		saved := &m.savedDecoder[i]
-		m.FeedForwardBackward(&layer.ff, &saved.ff, dx)
+		dx = m.FeedForwardBackward(&layer.ff, &saved.ff, dx)
 		// In a frozen model without a prefix, nothing before the first cross-attention needs a gradient.
 		needInputGrad := i > 0 || m.Trainer != nil || source.Prefixes != nil
-		m.crossAttentionBackward(&layer.cross, &saved.cross, dx, denc, &in.cross, source.Spans, needInputGrad)
+		dx = m.crossAttentionBackward(&layer.cross, &saved.cross, dx, denc, &in.cross, source.Spans, needInputGrad)
 		if needInputGrad {
-			m.SelfAttentionBackward(&layer.self, &saved.self, dx, in.self)
+			dx = m.SelfAttentionBackward(&layer.self, &saved.self, dx, in.self)
 		}
 	}
 
 	if m.embedGrad != nil {
-		m.Engine.EmbedBackward(m.embedGrad, dx, in.tableRows)
+		m.Engine.EmbedBackward(m.embedGrad, dx.Sum, in.tableRows)
 	}
 	m.Examples = source.Spans
 	return denc

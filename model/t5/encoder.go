@@ -82,31 +82,30 @@ func (m *network) EncodeBackward(input *nn.Input, dout engine.Tensor) {
 
 	in := &m.source
 	rows := m.Batch.Index(input.GradientIDs)
-	dx := m.Zeros(m.Batch, dout.Rows(), dout.Cols())
-	m.NormBackward(dx, dout, in.final, m.encoderNorm)
+	dx := m.NormBackward(m.Zeros(m.Batch, dout.Rows(), dout.Cols()), dout, in.final, m.encoderNorm)
 
 	for i := len(m.encoder) - 1; i >= 0; i-- {
 		m.Poll()
 		layer := &m.encoder[i]
 		saved := &m.savedEncoder[i]
-		m.FeedForwardBackward(&layer.ff, &saved.ff, dx)
+		dx = m.FeedForwardBackward(&layer.ff, &saved.ff, dx)
 
 		if i == 0 && m.sharesFirstLayer() {
-			dqkv := m.SelfAttendBackward(&layer.self, &saved.self, dx, in.segments)
+			dqkv := m.SelfAttendBackward(&layer.self, &saved.self, dx.Operand, in.segments)
 			if in.prompt.DX != nil {
 				m.Engine.EmbedBackward(m.promptQKV, dqkv, rows)
 			}
 			break
 		}
 
-		m.SelfAttentionBackward(&layer.self, &saved.self, dx, in.segments)
+		dx = m.SelfAttentionBackward(&layer.self, &saved.self, dx, in.segments)
 	}
 
 	if m.embedGrad != nil {
-		m.Engine.EmbedBackward(m.embedGrad, dx, in.tableRows)
+		m.Engine.EmbedBackward(m.embedGrad, dx.Sum, in.tableRows)
 	}
 	if in.prompt.DX != nil {
-		m.Engine.EmbedBackward(in.prompt.DX, dx, rows)
+		m.Engine.EmbedBackward(in.prompt.DX, dx.Sum, rows)
 	}
 }
 
@@ -124,10 +123,5 @@ func (m *network) EndPrompt(in *nn.Prompt) {
 	}
 	m.Tmp.Reset()
 	w := &m.encoder[0].self
-	saved := m.Norm(m.Tmp, nn.Stream{X: in.X}, w.Norm, w.QKV)
-	dy := m.LinearBackward(engine.Wide, m.promptQKV, nil, w.QKV)
-	for start := 0; start < dy.Rows(); start += in.Length {
-		dx := m.Tmp.View(in.DX, start, in.Length, 0, in.DX.Cols())
-		m.NormBackward(dx, m.Tmp.View(dy, start, in.Length, 0, dy.Cols()), saved, w.Norm)
-	}
+	m.StackedNormBackward(in.DX, m.LinearBackward(engine.Wide, m.promptQKV, nil, w.QKV), in.X, w.Norm)
 }

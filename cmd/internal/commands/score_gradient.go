@@ -49,11 +49,12 @@ func weightGradient(p *pipeline.Pipeline, ckpt *checkpoint.Model) (*gradient, er
 		return nil, fmt.Errorf("model %s: %w", ckpt.Name(), err)
 	}
 
+	p.Backbone().SetWeights(weights)
 	params := cfg.Layout(ckpt)
 	return &gradient{
 		sum: make([]float64, len(weights)),
 		lossGrad: func(pairs []model.Pair) (model.Result, []float32, error) {
-			return p.Backbone().WeightsLossGrad(weights, pairs, nil)
+			return p.Backbone().WeightsLossGrad(pairs, nil)
 		},
 		split: func(mean []float32) (tensors []checkpoint.Tensor, _ error) {
 			for _, param := range params {

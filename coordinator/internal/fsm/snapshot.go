@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
@@ -22,6 +23,12 @@ func chainHistory(history ids.Digest, step ids.Step, batch, state ids.Digest) id
 	h.Write(batch[:])
 	h.Write(state[:])
 	return ids.Digest(h.Sum(nil))
+}
+
+// resultDigest identifies a step's loss and gradient norm.
+func resultDigest(s *fsmpb.StepCommitted) ids.Digest {
+	data := binary.LittleEndian.AppendUint64(nil, math.Float64bits(s.LossSum))
+	return sha256.Sum256(binary.LittleEndian.AppendUint64(data, math.Float64bits(s.GradNorm)))
 }
 
 // Snapshot deterministically encodes the whole machine.

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"encoding/hex"
+	"slices"
 
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/fsm/fsmpb"
@@ -21,8 +22,8 @@ type StepRecord struct {
 	Seconds         float64        `json:"seconds"`
 	Generation      ids.Generation `json:"generation"`
 	Workers         int            `json:"workers"`
-	StateDigest     string         `json:"state_digest"`       // In hexadecimal.
-	Examples        []string       `json:"examples,omitempty"` // Example IDs in batch order.
+	StateDigest     string         `json:"state_digest,omitempty"` // In hexadecimal, if it was hashed.
+	Examples        []string       `json:"examples,omitempty"`     // Example IDs in batch order.
 	Traffic
 
 	// The remaining fields are only in the log.
@@ -73,11 +74,13 @@ func RecordOf(e *fsmpb.StepCommitted) StepRecord {
 		Seconds:         e.Seconds,
 		Generation:      ids.Generation(e.Generation),
 		Workers:         int(e.Workers),
-		StateDigest:     hex.EncodeToString(e.StateDigest),
 		Traffic:         Traffic{AllReduceBytes: e.AllReduceBytes, UploadBytes: e.UploadBytes},
 		LossSum:         e.LossSum,
 		Tokens:          e.Tokens,
 		BatchTokens:     e.BatchTokens,
+	}
+	if slices.ContainsFunc(e.StateDigest, func(b byte) bool { return b != 0 }) {
+		r.StateDigest = hex.EncodeToString(e.StateDigest)
 	}
 	copy(r.BatchDigest[:], e.BatchDigest)
 	return r

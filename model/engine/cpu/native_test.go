@@ -169,7 +169,7 @@ func TestBF16Storage(t *testing.T) {
 				e.ReLUForward(xt, xt, positive)
 				e.LinearForward(y, xt, w)
 				e.LinearBackward(ws.View(results, 0, n, out, in), y, w, false)
-				e.LinearBackwardMasked(ws.View(results, 0, n, out+in, in), y, w, positive)
+				engine.LinearReLUBackward(e, ws.View(results, 0, n, out+in, in), y, w, positive)
 
 				return must(all, e.DownloadFloat32(all, results))
 			}
@@ -319,8 +319,7 @@ func testMaskedRows(t *testing.T, out int) {
 			e.Upload(x, values[first*in:][:n*in])
 			e.Upload(dy, grads[first*out:][:n*out])
 			e.ReLUForward(x, x, positive)
-			engine.LinearBackwardMasked(e, x, dy, w, positive)
-			e.ReLUBackward(x, x, positive)
+			engine.LinearReLUBackward(e, x, dy, w, positive)
 			dx := make([]float64, n*in)
 			return must(dx, e.Download(dx, x))
 		}

@@ -174,7 +174,7 @@ func (f *fixture) matmul(mean float32) error {
 	f.e.Upload(x, f.values(n*in, mean))
 	f.e.ReLUForward(x, x, positive)
 	f.e.LinearForward(y, x, w)
-	f.e.LinearBackwardMasked(dx, y, w, positive)
+	engine.LinearReLUBackward(f.e, dx, y, w, positive)
 	f.e.LinearBackward(dx, y, w, true)
 	f.e.ReLUBackward(dx, dx, positive)
 	f.e.LinearWeightGradient(f.wide(out, out), y, y)

@@ -33,7 +33,7 @@ func (e *rowOps) LayerNormForward(
 
 // LayerNormBackward implements engine.Engine.
 func (e *rowOps) LayerNormBackward(ds, dy, c, r engine.Tensor, g engine.NormWeight) {
-	a := normBackwardArgs{mat(ds), mat(dy), mat(c), mat(r), g.(*normWeight).w}
+	a := normBackwardArgs{dx: mat(ds), dy: mat(dy), x: mat(c), r: mat(r), normWeight: g.(*normWeight).w}
 	check.Norm("LayerNormBackward", c, r, g, 1, ds, dy)
 	if a.x.rows > 0 {
 		launch(e.executor, "layer_norm_backward", driver.Grid{X: int(a.x.rows)}, heldThreads(g.Len()), a)

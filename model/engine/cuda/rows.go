@@ -60,11 +60,16 @@ func (e *rowOps) AddNormForward(sum, y, r, x, delta engine.Tensor, g engine.Norm
 	}
 }
 
-type normBackwardArgs struct{ dx, dy, x, r, normWeight matrix }
+type normBackwardArgs struct{ dx, dy, x, r, normWeight, rounded matrix }
 
 // NormBackward implements engine.Engine.
 func (e *rowOps) NormBackward(dx, dy, x, r engine.Tensor, g engine.NormWeight) {
-	a := normBackwardArgs{mat(dx), mat(dy), mat(x), mat(r), g.(*normWeight).w}
+	e.normBackward(dx, dy, x, r, g, matrix{})
+}
+
+// normBackward is NormBackward, and also writes dx to rounded unless that is empty.
+func (e *rowOps) normBackward(dx, dy, x, r engine.Tensor, g engine.NormWeight, rounded matrix) {
+	a := normBackwardArgs{mat(dx), mat(dy), mat(x), mat(r), g.(*normWeight).w, rounded}
 	check.Norm("NormBackward", x, r, g, r.Cols(), dx, dy)
 	if a.x.rows > 0 {
 		launch(e.executor, "norm_backward", driver.Grid{X: x.Rows(), Y: r.Cols()}, heldThreads(g.Len()), a)

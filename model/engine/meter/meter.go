@@ -74,7 +74,7 @@ func New(e engine.Engine) *Engine {
 		precision: make(map[engine.Tensor]engine.Precision),
 	}
 
-	if _, ok := e.(engine.Masker); ok {
+	if _, fuses := e.(engine.Fuser); fuses && device == nil { // Only a CPU gains from skipping zeros.
 		m.sparse = Sparse
 	}
 	m.Reset()

@@ -116,8 +116,7 @@ func TestSparseMatmuls(t *testing.T) {
 	m.LinearForward(x, y, w)
 	m.ReLUForward(x, x, positive)
 	m.LinearForward(y, x, w)
-	m.LinearBackwardMasked(x, y, w, positive)
-	m.ReLUBackward(x, x, positive)
+	engine.LinearReLUBackward(m, x, y, w, positive)
 	m.LinearBackward(y, x, w, false)
 	assert.Equal(t, 32.0, m.FLOPs(), "want the first matmul's 32")
 }

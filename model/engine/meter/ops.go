@@ -88,13 +88,6 @@ func (m *Engine) LinearBackward(dx, dy engine.Tensor, w engine.Linear, accumulat
 	m.record(kind, flops, began)
 }
 
-func (m *Engine) LinearBackwardMasked(dx, dy engine.Tensor, w engine.Linear, needed engine.Mask) {
-	began := time.Now()
-	engine.LinearBackwardMasked(m.Engine, dx, dy, w, needed)
-	flops := m.linear(m.sparse, dx, dy, w, true, false)
-	m.record(m.sparse, flops, began)
-}
-
 func (m *Engine) AttentionForward(out, lse, q, k, v engine.Tensor, seg engine.Segments, bias engine.Bias, heads int) {
 	defer m.record(Attention, 2*2*m.work[seg]*float64(q.Cols()), time.Now())
 	m.Engine.AttentionForward(out, lse, q, k, v, seg, bias, heads)

@@ -2,8 +2,10 @@ package selftest
 
 import (
 	"fmt"
+	"math"
 	"slices"
 
+	"github.com/dptune/dpt/internal/kernels"
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/nn"
 )
@@ -61,9 +63,16 @@ func Compare(device, reference *Traced, w *Workload, bounds Bounds) ([]Check, er
 	checks = append(checks,
 		checkRepetition(stepwise, got),
 		checkError("loss", relativeError(got.losses, want.losses), bounds.Loss),
-		checkError("gradient", relativeError(got.gradient, want.gradient), bounds.Gradient))
+		checkGradient(got.gradient, want.gradient, bounds))
 	if len(want.tokens) > 0 {
 		checks = append(checks, checkDecoding(got, want, bounds.Logits))
+	}
+	if e, ok := device.tracer.Trainer.(Summer); ok {
+		check := Check{Subject: "sum", Detail: "the sum of the gradients has the CPU's bits", Passed: true}
+		if err := CheckSum(e, w.dim); err != nil {
+			check = Check{Subject: "sum", Detail: err.Error()}
+		}
+		checks = append(checks, check)
 	}
 	return checks, nil
 }
@@ -89,6 +98,14 @@ func checkRepetition(first, second outcome) Check {
 func checkError(subject string, got, bound float64) Check {
 	detail := fmt.Sprintf("relative error %.2g, bound %g", got, bound)
 	return Check{Subject: subject, Detail: detail, Passed: got <= bound, Accumulated: true}
+}
+
+func checkGradient(got, want []float32, bounds Bounds) Check {
+	check := checkError("gradient", relativeError(got, want), bounds.Gradient)
+	ratio := math.Sqrt(kernels.Host.SumSquares(got) / kernels.Host.SumSquares(want))
+	check.Detail += fmt.Sprintf("; %.3g times the CPU's norm, bound 1 ± %g", ratio, bounds.GradientNorm)
+	check.Passed = check.Passed && math.Abs(ratio-1) <= bounds.GradientNorm
+	return check
 }
 
 // checkDecoding judges the logits, because rounding may decide between two tokens that nearly tie.

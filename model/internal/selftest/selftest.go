@@ -67,6 +67,9 @@ func Run(e engine.Trainer, full nn.Architecture, tol Tolerance) error {
 		}
 	}
 
+	if s, ok := e.(Summer); ok && err == nil {
+		return CheckSum(s, arch.Info().Dim)
+	}
 	return err
 }
 
@@ -135,20 +138,30 @@ func withPrefix(w adapter.Weights, base adapter.Base) adapter.Weights {
 	return adapter.Weights{Prefix: prefix, Head: w.Head}
 }
 
-// withHead adds a random head and LoRA to w.
-func withHead(w adapter.Weights, base adapter.Base) (adapter.Weights, error) {
+// withLoRA adds a random LoRA of all linear layers to w.
+func withLoRA(w adapter.Weights, base adapter.Base) (adapter.Weights, error) {
 	const rank, alpha = 8, 8
-	lora, err := base.LoRA(rank, alpha, []string{adapter.AllLinear}, false)
+	lora, err := base.LoRA(rank, alpha, []string{adapter.AllLinear}, base.Generates)
 	if err != nil {
 		return w, err
 	}
 	w.LoRA = lora.View(nn.RandomTensor(1, "lora", []int{lora.Size()}, 0, 0.02))
-	w.Head = &adapter.Head{Weight: nn.RandomTensor(1, "head", []int{2, base.Features}, 0, 0.02), Bias: []float32{0, 0}}
 	return w, nil
 }
 
-// compute runs prompt tuning, generation, a prefix and fine-tuning, whose ops include those of
-// LoRA. An encoder trains LoRA and a head instead of generating and fine-tuning.
+// withHead adds a random head and LoRA to w.
+func withHead(w adapter.Weights, base adapter.Base) (adapter.Weights, error) {
+	w.Head = &adapter.Head{Weight: nn.RandomTensor(1, "head", []int{2, base.Features}, 0, 0.02), Bias: []float32{0, 0}}
+	return withLoRA(w, base)
+}
+
+// trainTwice computes two micro-batches, which is the least for which an engine computes them together.
+func trainTwice(m *nn.Model, w adapter.Weights, pair nn.Pair) error {
+	return m.LossGrads(w, [][]nn.Pair{{pair}, {pair}}, [][]float64{{0}, {0}}, make([][]float32, 2))
+}
+
+// compute runs prompt tuning, generation, a prefix, LoRA and fine-tuning. An encoder trains a head, and
+// classifies instead of generating.
 func compute(e *recorder, arch nn.Architecture, w nn.Weights) (err error) {
 	defer recoverFailure(&err)
 
@@ -204,9 +217,17 @@ func compute(e *recorder, arch nn.Architecture, w nn.Weights) (err error) {
 
 	tuned = withPrefix(tuned, cfg.Base)
 	if tuned.Prefix != nil {
-		if err := m.LossGrads(tuned, [][]nn.Pair{pairs[1:]}, [][]float64{{0}}, grads); err != nil {
+		if err := trainTwice(m, tuned, pairs[1]); err != nil {
 			return err
 		}
+	}
+
+	tuned, err = withLoRA(adapter.Weights{Head: tuned.Head}, cfg.Base)
+	if err != nil {
+		return err
+	}
+	if err := trainTwice(m, tuned, pairs[1]); err != nil {
+		return err
 	}
 
 	f, ok := arch.(nn.FineTunable)

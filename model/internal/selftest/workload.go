@@ -32,11 +32,12 @@ const (
 // partial tiles. The last target is too long for the decoding kernels.
 var exampleLengths = []struct{ source, target int }{{421, 3}, {139, 6}, {23, 18}}
 
-// Workload is a training step with a prompt, one with per-layer prompts, and a short decoding. An
-// encoder also trains LoRA and a head, and classifies instead of decoding.
+// Workload has a training step each with a prompt, per-layer prompts and LoRA, and a short decoding. An
+// encoder also trains a head, and classifies instead of decoding.
 type Workload struct {
-	pairs           []nn.Pair
-	input, perLayer adapter.Weights
+	dim                   int
+	pairs                 []nn.Pair
+	input, perLayer, lora adapter.Weights
 }
 
 // NewWorkload returns the workload for a model, given the token IDs of [Passage].
@@ -60,7 +61,7 @@ func NewWorkload(arch nn.Architecture, weights nn.Weights, text []int32) (*Workl
 	if err != nil {
 		return nil, err
 	}
-	w := new(Workload)
+	w := &Workload{dim: info.Dim}
 	for _, id := range excerpt(len(text)/2, workloadPrompt) {
 		w.input.Prompt = append(w.input.Prompt, embeddings[int(id)*info.Dim:][:info.Dim]...)
 	}
@@ -71,6 +72,10 @@ func NewWorkload(arch nn.Architecture, weights nn.Weights, text []int32) (*Workl
 		}
 	}
 	w.perLayer = withPrefix(w.input, info.Base)
+	w.lora, err = withLoRA(adapter.Weights{Head: w.input.Head}, info.Base)
+	if err != nil {
+		return nil, err
+	}
 
 	for i, length := range exampleLengths {
 		if info.MaxLength > 0 {
@@ -107,12 +112,14 @@ func (w *Workload) run(t *Traced, out *outcome) (err error) {
 	}
 	out.gradient = slices.Concat(grads...)
 
+	shortest := w.pairs[len(w.pairs)-1]
 	if w.perLayer.Prefix != nil {
-		shortest := w.pairs[len(w.pairs)-1]
-		err := t.Model.LossGrads(w.perLayer, [][]nn.Pair{{shortest}}, [][]float64{{0}}, make([][]float32, 1))
-		if err != nil {
+		if err := trainTwice(t.Model, w.perLayer, shortest); err != nil {
 			return err
 		}
+	}
+	if err := trainTwice(t.Model, w.lora, shortest); err != nil {
+		return err
 	}
 
 	t.tracer.decoded = func(tokens []int32, logits []float64) {

@@ -624,7 +624,7 @@ type StepCommitted struct {
 	Generation      uint64                 `protobuf:"varint,1,opt,name=generation,proto3" json:"generation,omitempty"`
 	Step            int64                  `protobuf:"varint,2,opt,name=step,proto3" json:"step,omitempty"`                                 // Starts at 1.
 	BatchDigest     []byte                 `protobuf:"bytes,3,opt,name=batch_digest,json=batchDigest,proto3" json:"batch_digest,omitempty"` // SHA-256 over the global batch
-	StateDigest     []byte                 `protobuf:"bytes,4,opt,name=state_digest,json=stateDigest,proto3" json:"state_digest,omitempty"` // BLAKE3 of the state after the step.
+	StateDigest     []byte                 `protobuf:"bytes,4,opt,name=state_digest,json=stateDigest,proto3" json:"state_digest,omitempty"` // BLAKE3 of the state after the step. Within earlier, zeros for a blob.
 	State           []byte                 `protobuf:"bytes,5,opt,name=state,proto3" json:"state,omitempty"`                                // Empty if it is a blob, and within earlier.
 	LossSum         float64                `protobuf:"fixed64,6,opt,name=loss_sum,json=lossSum,proto3" json:"loss_sum,omitempty"`           // Summed over the target tokens of the global batch.
 	Tokens          int64                  `protobuf:"varint,7,opt,name=tokens,proto3" json:"tokens,omitempty"`                             // The number of target tokens in the global batch.

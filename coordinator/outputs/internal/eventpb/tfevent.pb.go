@@ -219,13 +219,13 @@ func file_tfevent_proto_rawDescGZIP() []byte {
 
 var file_tfevent_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
 var file_tfevent_proto_goTypes = []any{
-	(*Event)(nil),   // 0: dpt.outputs.Event
-	(*Summary)(nil), // 1: dpt.outputs.Summary
-	(*Value)(nil),   // 2: dpt.outputs.Value
+	(*Event)(nil),   // 0: dpt.tensorboard.Event
+	(*Summary)(nil), // 1: dpt.tensorboard.Summary
+	(*Value)(nil),   // 2: dpt.tensorboard.Value
 }
 var file_tfevent_proto_depIdxs = []int32{
-	1, // 0: dpt.outputs.Event.summary:type_name -> dpt.outputs.Summary
-	2, // 1: dpt.outputs.Summary.values:type_name -> dpt.outputs.Value
+	1, // 0: dpt.tensorboard.Event.summary:type_name -> dpt.tensorboard.Summary
+	2, // 1: dpt.tensorboard.Summary.values:type_name -> dpt.tensorboard.Value
 	2, // [2:2] is the sub-list for method output_type
 	2, // [2:2] is the sub-list for method input_type
 	2, // [2:2] is the sub-list for extension type_name

@@ -106,3 +106,20 @@ KERNEL(sum_groups, SumGroups, 128) {
 	default: sum_groups<ANY>(a);
 	}
 }
+
+struct Means {
+	Matrix x;
+	double *means;
+	const Segment *spans;
+};
+
+// means averages the query rows of segment blockIdx.x in float64, with one thread per column.
+KERNEL(means, Means, 128) {
+	Segment s = a.spans[blockIdx.x];
+	int col = blockIdx.y * blockDim.x + threadIdx.x;
+	if (col >= a.x.cols) return;
+	double sum = 0;
+#pragma unroll 8
+	for (int i = 0; i < s.nq; i++) sum += load(a.x, s.q + i, col);
+	a.means[(size_t)blockIdx.x * a.x.cols + col] = sum / s.nq;
+}

@@ -67,6 +67,7 @@ KERNEL(add_norm_forward, AddNorm, 512) {
 
 struct NormBackward {
 	Matrix dx, dy, x, r, weight;
+	Matrix rounded; // an optional copy of dx; only norm_backward writes it
 };
 
 template <Layout X, Layout DY> static __device__ inline void norm_backward(const NormBackward &a) {
@@ -87,12 +88,13 @@ template <Layout X, Layout DY> static __device__ inline void norm_backward(const
 	EACH(i, HELD) {
 		EACH(j, 8) dx[i][j] += r * dy[i][j] - c * x[i][j];
 		store8(a.dx, blockIdx.x, held_col(i), dx[i]);
+		if (a.rounded.cols) store8(a.rounded, blockIdx.x, held_col(i), dx[i]);
 	}
 }
 
 // norm_backward computes dx [n,m] += r·(weight∘dy) − x·r³·mean(x∘weight∘dy) for each head.
 KERNEL(norm_backward, NormBackward, 512) {
-	NormBackward head = {head_of(a.dx), head_of(a.dy), head_of(a.x), head_of(a.r), a.weight};
+	NormBackward head = {head_of(a.dx), head_of(a.dy), head_of(a.x), head_of(a.r), a.weight, head_of(a.rounded)};
 	bool x = layout(head.x) == FLOATS && layout(head.dx) == FLOATS && layout(head.weight) == FLOATS;
 	Layout dy = layout(head.dy);
 	if (x && dy == FLOATS) norm_backward<FLOATS, FLOATS>(head);
