@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"log/slog"
+	"slices"
 	"sync"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
@@ -114,10 +115,9 @@ func (p *planner) plan(t ids.Step) *StepPlan {
 	p.cache.seek(t)
 	epoch, groups := p.sampler.Step(int64(t) - 1)
 	batches := make([][]encoded, len(groups))
+	examples := p.take(slices.Concat(groups...))
 	for i, group := range groups {
-		for _, at := range group {
-			batches[i] = append(batches[i], p.take(at))
-		}
+		batches[i], examples = examples[:len(group)], examples[len(group):]
 	}
 
 	p.prefetch(t)

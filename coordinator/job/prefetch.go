@@ -3,6 +3,7 @@ package job
 import (
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/dataset/sampler"
+	"github.com/dptune/dpt/internal/parallel"
 )
 
 // Grouping by length needs the tokens of a whole window of batches before the first of them. The
@@ -21,6 +22,14 @@ type tokenCache struct {
 }
 
 func (c *tokenCache) full() bool { return c.tokens >= c.limit }
+
+// put caches example i if there is room.
+func (c *tokenCache) put(i int, e encoded) {
+	if _, cached := c.examples[i]; !cached && !c.full() {
+		c.examples[i] = e
+		c.tokens += e.size()
+	}
+}
 
 // seek empties the cache unless step t follows the last one, as its examples would stay unused.
 func (c *tokenCache) seek(t ids.Step) {
@@ -54,34 +63,57 @@ func (p *planner) fetch(i int) encoded {
 	}
 
 	e := encode(p.example(i))
-	if !p.cache.full() {
-		p.cache.examples[i] = e
-		p.cache.tokens += e.size()
-	}
+	p.cache.put(i, e)
 	return e
 }
 
-// take returns example i, and evicts it from the cache.
-func (p *planner) take(i int) encoded {
-	e, ok := p.cache.examples[i]
-	if !ok {
-		return encode(p.example(i))
+// take returns the examples at the indices, and evicts them from the cache.
+func (p *planner) take(indices []int) []encoded {
+	examples := p.encodeAll(indices)
+	for _, i := range indices {
+		if e, ok := p.cache.examples[i]; ok {
+			delete(p.cache.examples, i)
+			p.cache.tokens -= e.size()
+		}
+	}
+	return examples
+}
+
+// elementsPerByte is the work of tokenizing a byte, in the unit of parallel.Parts.
+const elementsPerByte = 16
+
+// encodeAll returns the examples at the indices. It tokenizes those that are not cached on several cores,
+// because one core is too slow for a few fast GPUs.
+func (p *planner) encodeAll(indices []int) []encoded {
+	examples := make([]encoded, len(indices))
+	var missing []func()
+	bytes := 0
+	for k, i := range indices {
+		if e, ok := p.cache.examples[i]; ok {
+			examples[k] = e
+			continue
+		}
+		e, o := p.example(i)
+		bytes += len(e.Source)
+		missing = append(missing, func() { examples[k] = encode(e, o) })
 	}
 
-	delete(p.cache.examples, i)
-	p.cache.tokens -= e.size()
-	return e
+	parallel.Ranges(len(missing), elementsPerByte*bytes, func(lo, hi int) {
+		for _, tokenize := range missing[lo:hi] {
+			tokenize()
+		}
+	})
+	return examples
 }
 
 // prefetch does step t's share of tokenizing the next window.
 func (p *planner) prefetch(t ids.Step) {
 	grouped, ok := p.sampler.(*sampler.LengthGrouped)
-	if !ok {
+	if !ok || p.cache.full() {
 		return
 	}
-	for _, i := range grouped.Upcoming(int64(t) - 1) {
-		if !p.cache.full() {
-			p.fetch(i)
-		}
+	upcoming := grouped.Upcoming(int64(t) - 1)
+	for k, e := range p.encodeAll(upcoming) {
+		p.cache.put(upcoming[k], e)
 	}
 }
