@@ -58,13 +58,15 @@ func TestGPUCheckPasses(t *testing.T) {
 	for _, want := range []string{
 		"in f32, compared with the CPU: passed", "in bf16, compared with the CPU: passed",
 		"Equal digests on one and two workers: passed", "The last step is evaluated: passed",
-		"| native kernels |", "| dpt |",
+		"survive a killed worker and leader: passed", "| native kernels |",
+		"| tiny | dpt |", "| tiny | per-layer-dpt |", "| tiny | lora |", "| tiny | generation |",
 	} {
 		assert.Contains(t, run.report, want)
 	}
 	assert.Contains(t, run.verdict, "Not run: sanitizer")
 	assert.Contains(t, run.verdict, "Not run: pytorch")
 	assert.Equal(t, 2, strings.Count(run.verdict, "Not run"))
+	assert.Contains(t, run.verdict, "Random weights: tiny in the benchmarks")
 	assert.Contains(t, run.verdict, "doctor in f32: cuBLASLt was used for all weights")
 	assert.Contains(t, run.verdict, "job in bf16: cuBLASLt was used for all weights")
 
