@@ -33,7 +33,7 @@ import (
 func inEachRelease(t *testing.T, test func(t *testing.T)) {
 	archives, err := filepath.Glob("testdata/release-*.zip")
 	require.NoError(t, err)
-	require.GreaterOrEqual(t, len(archives), 4, "no archive may be deleted")
+	require.GreaterOrEqual(t, len(archives), 5, "no archive may be deleted")
 	for _, archive := range archives {
 		t.Run(strings.TrimSuffix(filepath.Base(archive), ".zip"), func(t *testing.T) {
 			enterArchive(t, archive)

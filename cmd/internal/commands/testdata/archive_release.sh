@@ -1,14 +1,16 @@
 #!/bin/bash
 # Write release-VERSION.zip, which holds runs for upgrade_test.go. After each release, run this script
 # with the directory of that release's programs. It needs zip, Python with pyarrow, and the ports 7471
-# to 7476 on loopback.
+# to 7476 on loopback. The programs must come from "make gpu", and LIBCUDA is that release's emulated GPU
+# (see package emulated).
 #
 # For each job, the archive has the output directory, its flags in NAME.flags, and below undisturbed/
-# the job.json with which that release has ended it. The jobs train, sweep and replicas are interrupted.
+# the job.json with which that release has ended it. The jobs train, gpu, sweep and replicas are interrupted.
 # Those in finished/ have two steps, and the release has extended their undisturbed copies to four.
 # shellcheck disable=SC2046 # The files of flags, and the list of jobs, are split into words.
 set -euo pipefail
-bin=$(realpath "${1:?usage: $0 BIN_DIR}")
+bin=$(realpath "${1:?usage: $0 BIN_DIR LIBCUDA}")
+emulator=$(realpath "${2:?usage: $0 BIN_DIR LIBCUDA}")
 here=$(dirname "$(realpath "$0")")
 archive=$here/release-$("$bin/dpt" --version | sed -nE '1s/^dpt ([0-9]+\.[0-9]+).*/\1/p').zip
 if [ -e "$archive" ]; then
@@ -26,10 +28,10 @@ mkdir model
 cp "$here"/../../../../model/tiny/data/{config.json,model.safetensors,tokenizer_config.json} model
 write_sums() {
   echo text,answer
-  for ((i = 0; i < $1; i++)); do echo "$i + 1,$((i + 1))"; done
+  for ((i = $1; i < $2; i++)); do echo "$i + 1,$((i + 1))"; done
 }
-write_sums 40 >train.csv
-write_sums 12 >val.csv
+write_sums 0 40 >train.csv
+write_sums 40 52 >val.csv
 
 # These files are those whose reading has changed between releases, and one of each other format.
 {
@@ -37,8 +39,11 @@ write_sums 12 >val.csv
   for ((i = 0; i < 144; i++)); do echo "item $i,c$((i % 12))"; done
 } >classes.csv
 mkdir matched
-for ((i = 0; i < 40; i++)); do echo "{\"text\": \"$i + 1\", \"answer\": \"$((i + 1))\"}"; done >matched/train.jsonl
-tail -n 6 matched/train.jsonl >matched/validation_matched.jsonl
+write_json_sums() {
+  for ((i = $1; i < $2; i++)); do echo "{\"text\": \"$i + 1\", \"answer\": \"$((i + 1))\"}"; done
+}
+write_json_sums 0 40 >matched/train.jsonl
+write_json_sums 40 46 >matched/validation_matched.jsonl
 printf '%s\n' "name = 'sums'" "source = '{text}'" "answer = 'answer'" >matched/sums.toml
 "${PYTHON:-python3}" - <<'END'
 import pyarrow as pa
@@ -54,6 +59,7 @@ job+=" --prompt-length 2 --batch-size 2 --max-target-length 4 --steps 24"
 echo "$job --method dpt --patience 5" >train.flags
 echo "$job --prompt-layers input --seeds 1,2,3 --max-eval-samples 8 --nodes 1" >sweep.flags
 echo "$job --prompt-layers input --max-eval-samples 8" >replicas.flags
+echo "${job/--steps 24/--steps 6} --prompt-layers input --max-eval-samples 2 --gpus 1 --dtype f32" >gpu.flags
 
 mkdir finished undisturbed undisturbed/finished
 finish() {
@@ -83,6 +89,13 @@ await_steps train
 kill -TERM $!
 wait $! && exit 1 # It has finished before the signal, so try again.
 
+on_gpu=(env DPT_LIBCUDA="$emulator" DPT_LIBCUBLASLT=none "$bin/dpt")
+"${on_gpu[@]}" train $(<gpu.flags) --out undisturbed/gpu
+"${on_gpu[@]}" train $(<gpu.flags) --out gpu &
+await_steps gpu
+kill -TERM $!
+wait $! && exit 1
+
 # The sweep is stopped with one run finished, one interrupted and one not begun.
 "$bin/dpt" sweep $(<sweep.flags) --out undisturbed/sweep
 nice "$bin/dpt" sweep $(<sweep.flags) --out sweep &
@@ -106,5 +119,5 @@ wait || true
 # The archive omits what the test does not need, so that it stays small.
 find undisturbed -type f ! -name job.json -delete
 rm -r model lora sweep/figure-* sweep/report.html sweep/runs/*-seed1/state {sweep/runs,replicas,finished}/*/adapter
-rm train/adapter/modeling_dpt.py
+rm -rf train/adapter/modeling_dpt.py gpu/adapter
 zip -qr9DX "$archive" .

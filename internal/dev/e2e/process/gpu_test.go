@@ -3,6 +3,7 @@
 package process
 
 import (
+	"archive/zip"
 	"fmt"
 	"net/http"
 	"os"
@@ -15,8 +16,10 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/dptune/dpt/coordinator/run"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/engine/cuda/emulated"
+	"github.com/dptune/dpt/model/tiny"
 )
 
 // buildTags is used to build the programs under test.
@@ -39,6 +42,30 @@ func TestGPUJob(t *testing.T) {
 			"the log does not name the GPU")
 	}
 	assert.Equal(t, prompts[1], prompts[0], "the prompt of two GPUs differs from that of one")
+}
+
+// The kernels of that release differ from today's, but the emulator computes the same bits with both.
+func TestGPUResumesAnInterruptedRunOfAnEarlierRelease(t *testing.T) {
+	emulated.Use(t, noCublasLt)
+	archive, err := zip.OpenReader("../../../../cmd/internal/commands/testdata/release-0.12.zip")
+	require.NoError(t, err)
+	defer archive.Close()
+	t.Chdir(t.TempDir())
+	require.NoError(t, os.CopyFS(".", archive))
+	require.NoError(t, os.CopyFS("model", tiny.FS()))
+	open := func(dir string) *run.Run {
+		stored, err := run.Open(dir)
+		require.NoError(t, err)
+		return stored
+	}
+	before := open("gpu")
+
+	flags := strings.Fields(string(testutil.ReadFile(t, "gpu.flags")))
+	start(t, "dpt", append([]string{"train", "--out", "gpu"}, flags...)...).mustEnd(0)
+	after := open("gpu")
+	assert.Equal(t, before.JobID, after.JobID, "the run has started over")
+	assert.Equal(t, before.Step+1, after.MixedFrom)
+	assert.Equal(t, open("undisturbed/gpu").StateDigest, after.StateDigest)
 }
 
 // Without a driver, the programs use the CPU, and a worker that asks for a GPU names what is
@@ -142,10 +169,10 @@ func TestGPUCrashInCublasLt(t *testing.T) {
 func TestGPULostContext(t *testing.T) {
 	trigger := filepath.Join(t.TempDir(), "lost")
 	emulated.Use(t, emulated.Setting{Name: emulated.Lost, Value: trigger}, noCublasLt)
-	run := filepath.Join(t.TempDir(), "run")
-	start(t, "dpt-coord", smallJob(run, "--local", "--steps", "1")...).mustEnd(0)
+	out := filepath.Join(t.TempDir(), "run")
+	start(t, "dpt-coord", smallJob(out, "--local", "--steps", "1")...).mustEnd(0)
 
-	server := start(t, "dpt", "serve", run, "--gpu", "0", "--listen", "127.0.0.1:0")
+	server := start(t, "dpt", "serve", out, "--gpu", "0", "--listen", "127.0.0.1:0")
 	addr := testutil.FreeAddr(t)
 	worker := start(t, "dpt-worker", "--coord", addr, "--gpu", "0", "--stay")
 	startJob := func() *process {
