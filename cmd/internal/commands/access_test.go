@@ -111,13 +111,16 @@ func TestAnotherUserIsRefused(t *testing.T) {
 	c := startCoordinator(t, t.TempDir(), "--dashboard")
 	assert.Contains(t, c.run("status"), "Status")
 
-	address, key, _ := strings.Cut(c.readPrivate(`url_file=(.*)`), "?")
-	for _, page := range []string{address + "static/dashboard.css", address + "metrics"} {
-		for url, want := range map[string]int{page: 403, page + "?key=x": 403, page + "?" + key: 200} {
-			response, err := http.Get(url)
+	printed := c.readPrivate(`url_file=(.*)`)
+	address, _, _ := strings.Cut(printed, "key/")
+	for _, page := range []string{"static/dashboard.css", "metrics"} {
+		for base, want := range map[string]int{address: 403, address + "key/x/": 403, printed: 200} {
+			response, err := http.Get(base + page)
 			require.NoError(t, err)
 			response.Body.Close()
-			assert.Equal(t, want, response.StatusCode, url)
+			assert.Equal(t, want, response.StatusCode, base+page)
+			assert.Empty(t, response.Cookies(), "a browser would send them to other ports")
+			assert.Equal(t, "no-referrer", response.Header.Get("Referrer-Policy"))
 		}
 	}
 
@@ -131,15 +134,15 @@ func TestAnotherUserIsRefused(t *testing.T) {
 }
 
 func TestLogsHaveNoSecrets(t *testing.T) {
-	const secrets = `dpt1\.|key=`
+	const secrets = `dpt1\.|/key/`
 	c := startCoordinator(t, t.TempDir(), "--secret", clusterSecret, "--dashboard", "--http-pprof")
 	assert.Equal(t, c.addr, c.await(`dpt token create --coord (\S+)\n\n`))
 	assert.Empty(t, c.run("token list"))
 	assert.Regexp(t, `^env DPT_TOKEN=dpt1\S+ dpt-worker --coord \S+\n$`, c.run("token create"))
-	assert.Contains(t, c.readPrivate(`profiles.*url_file=(.*)`), "/debug/pprof/?key=")
+	assert.Regexp(t, `/key/\w+/debug/pprof/$`, c.readPrivate(`profiles.*url_file=(.*)`))
 
 	page := startLogging(t, commands.New(), "dashboard", "--coord", c.addr)
-	assert.Contains(t, page.readPrivate(`url_file=(.*)`), "/?key=")
+	assert.Contains(t, page.readPrivate(`url_file=(.*)`), "/key/")
 	page.stop()
 	assert.NoFileExists(t, strings.Trim(page.await(`url_file=(.*)`), `"`))
 

@@ -26,6 +26,6 @@ func TestTerminalShowsTokenAndKey(t *testing.T) {
 	command := regexp.MustCompile(`env DPT_TOKEN=dpt1\S+ (\\\s+)?dpt-worker`)
 	shown := func() string { return strings.Join(screen.Lines(), "\n") }
 	testutil.Eventually(t, "the worker's command", func() bool { return command.MatchString(shown()) })
-	assert.Contains(t, shown(), "/?key=")
+	assert.Contains(t, shown(), "/key/")
 	assert.NotContains(t, shown(), "--token")
 }

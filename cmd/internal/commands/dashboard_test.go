@@ -5,7 +5,6 @@ import (
 	"context"
 	"io"
 	"net/http"
-	"net/http/cookiejar"
 	"os"
 	"path/filepath"
 	"strings"
@@ -56,22 +55,20 @@ func TestDashboard(t *testing.T) {
 	t.Setenv("DPT_INSECURE", "true") // The replicas of package coordtest have no TLS.
 	addr, _ := coordtest.Start(t, "a", false)
 	printed := openDashboard(t, "--coord", "127.0.0.1:1,"+addr)
-	address, _, _ := strings.Cut(printed, "?")
-	jar, err := cookiejar.New(nil)
-	require.NoError(t, err)
+	address, _, _ := strings.Cut(printed, "key/")
 	get := func(c *http.Client, url string) (int, string) { return getPage(t, c, url) }
 
-	for _, url := range []string{address, address + "?key=other", address + "events"} {
+	for _, url := range []string{address, address + "key/other/", address + "events"} {
 		code, _ := get(http.DefaultClient, url)
 		assert.Equalf(t, http.StatusForbidden, code, "%s without the key", url)
 	}
 
-	user := &http.Client{Jar: jar}
+	user := http.DefaultClient
 	const found = `<th scope="row">a</th>`
 	code, text := get(user, printed)
 	testutil.Eventually(t, "a leader", func() bool {
 		if code == http.StatusServiceUnavailable {
-			code, text = get(user, address)
+			code, text = get(user, printed)
 		}
 		return code != http.StatusServiceUnavailable
 	})
@@ -79,7 +76,7 @@ func TestDashboard(t *testing.T) {
 	assert.Contains(t, text, found)
 
 	other := openDashboard(t, "--coord", addr)
-	for _, url := range []string{other, address, printed} {
+	for _, url := range []string{other, printed, strings.TrimSuffix(printed, "/")} {
 		code, _ := get(user, url)
 		assert.NotEqualf(t, http.StatusForbidden, code, "%s is forbidden once another dashboard is open", url)
 	}
@@ -89,17 +86,13 @@ func TestDashboard(t *testing.T) {
 func TestDashboardOffline(t *testing.T) {
 	runs := filepath.Dir(writeRun(t, "one", 0.3, "abcd"))
 	require.NoError(t, os.Rename(writeRun(t, "two", 0.1, "ab"), filepath.Join(runs, "two")))
-	printed := openDashboard(t, "--out", runs)
-	address, _, _ := strings.Cut(printed, "?")
-	jar, err := cookiejar.New(nil)
-	require.NoError(t, err)
+	address := openDashboard(t, "--out", runs)
 
-	user := &http.Client{Jar: jar}
-	getPage(t, user, printed)
+	user := http.DefaultClient
 	for path, want := range map[string]string{
 		"?job=one":           `<h1 data-state="ended">one <span class="pill finished">`,
 		"?job=one&with=two":  "compared with two",
-		"?job=two":           `href="/?job=two&amp;with=one">compare`,
+		"?job=two":           `href="?job=two&amp;with=one">compare`,
 		"?job=three":         "found no run",
 		"steps?job=one":      `"step":[1,2,3,4]`,
 		"steps?job=two":      `"step":[1,2]`,

@@ -231,7 +231,7 @@ func validValues(t *testing.T, s situation, name string, candidates []string) []
 // volatile matches what changes from run to run: tokens and keys, random IDs, and the digits of
 // times, ports and rates.
 var volatile = regexp.MustCompile(
-	`dpt1\.\S+|key=\w+|\b[0-9a-f]{6,}\b|(time|seconds)=\S+|:\d{5}\b|\d+(\.\d+)? ?[mµ]?s\b|\S+ \S+ of memory`)
+	`dpt1\.\S+|/key/\w+|\b[0-9a-f]{6,}\b|(time|seconds)=\S+|:\d{5}\b|\d+(\.\d+)? ?[mµ]?s\b|\S+ \S+ of memory`)
 
 // sweepID matches the random ID in sweep.json.
 var sweepID = regexp.MustCompile(`"id": "\w+"`)

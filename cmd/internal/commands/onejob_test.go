@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"io"
 	"net/http"
-	"net/http/cookiejar"
 	"os"
 	"path/filepath"
 	"strings"
@@ -94,11 +93,8 @@ func TestDisplaysFollowASweepToItsNextRun(t *testing.T) {
 	mustFinish(t, []string{"dpt-worker", "--coord", addr}) // Without --stay, it trains only the first run.
 	testutil.Eventually(t, "the second run", func() bool { return strings.Contains(status.output.String(), "seed2") })
 
-	jar, err := cookiejar.New(nil)
-	require.NoError(t, err)
-	browser := http.Client{Jar: jar}
 	testutil.Eventually(t, "the second run's page", func() bool {
-		response, err := browser.Get(strings.TrimSpace(dashboard.output.String()))
+		response, err := http.Get(strings.TrimSpace(dashboard.output.String()))
 		require.NoError(t, err)
 		defer response.Body.Close()
 		page, err := io.ReadAll(response.Body)

@@ -90,7 +90,7 @@ func (s *sweeps) figures() (list []string) {
 	}
 	for _, e := range entries {
 		if info, err := e.Info(); err == nil && info.Mode().IsRegular() && figureName.MatchString(e.Name()) {
-			list = append(list, fmt.Sprintf("/figures/%s?%x", e.Name(), info.ModTime().UnixNano()))
+			list = append(list, fmt.Sprintf("figures/%s?%x", e.Name(), info.ModTime().UnixNano()))
 		}
 	}
 	return list

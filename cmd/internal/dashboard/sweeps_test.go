@@ -69,8 +69,8 @@ func TestSweepOpensWithItsReport(t *testing.T) {
 	beforeJob, _, _ := strings.Cut(html, `<div id="head">`)
 	assert.Contains(t, text(beforeJob), "2 of 3 runs are finished")
 	assert.Contains(t, text(beforeJob), "majority class 20.00 Untuned model 41.00 DPT 0 2 35.00 ± 7.07")
-	assert.Contains(t, beforeJob, `href="/?job=seed2"`)
-	assert.Contains(t, beforeJob, `src="/figures/scores.svg?`)
+	assert.Contains(t, beforeJob, `href="?job=seed2"`)
+	assert.Contains(t, beforeJob, `src="figures/scores.svg?`)
 }
 
 func TestEveryRunOfASweepHasTheUntunedBaseline(t *testing.T) {

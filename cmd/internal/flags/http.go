@@ -90,8 +90,8 @@ func (f *HTTP) Open(
 // with an access key goes to a private file instead, which lasts as long as the server.
 func LogURL(p *web.Server, page, message string, logger *slog.Logger, log io.Writer) {
 	url := p.URL(page)
-	address, _, hasKey := strings.Cut(url, "?")
-	if !hasKey || cli.MayShowSecret(log) {
+	address := p.PublicURL(page)
+	if url == address || cli.MayShowSecret(log) {
 		logger.Info(message, "address", url)
 		return
 	}

@@ -1,10 +1,10 @@
 package web
 
 import (
+	"context"
 	"crypto/subtle"
 	"net"
 	"net/http"
-	"net/url"
 
 	"github.com/dptune/dpt/coordinator/auth"
 )
@@ -45,8 +45,10 @@ func (a access) forUsers(h http.Handler) http.Handler {
 				return
 			}
 		case a.key != "" && isLoopback(r.RemoteAddr):
-			requireKey(a.key, h).ServeHTTP(w, r)
-			return
+			if r.Context().Value(hasKey{}) == nil {
+				forbid(w, wrongKey)
+				return
+			}
 		case a.secure.Enabled():
 			forbid(w, "use HTTPS with a client certificate that has the user role")
 			return
@@ -69,36 +71,24 @@ func isLoopback(addr string) bool {
 	return err == nil && ip != nil && ip.IsLoopback()
 }
 
-// requireKey admits only browsers that have opened a URL with ?key=key, and stores the key in a
-// cookie. This stops other local users from acting with the owner's certificate.
-func requireKey(key string, h http.Handler) http.Handler {
-	isKey := func(found string) bool { return subtle.ConstantTimeCompare([]byte(found), []byte(key)) == 1 }
+// keyPrefix precedes the access key in a URL's path. The key stops other local users from acting with
+// the owner's certificate. It is not kept in a cookie, which a browser would send to every port of the
+// host. A page must therefore use relative URLs.
+const keyPrefix = "/key/"
+
+const wrongKey = "missing or invalid key; open the URL that the command printed"
+
+// hasKey is the context key of a request whose path began with the access key.
+type hasKey struct{}
+
+// belowKey serves the paths of h below the access key.
+func (a access) belowKey(h http.Handler) http.Handler {
+	h = http.StripPrefix(keyPrefix+a.key, h)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		// Cookies are shared across ports, so include the port in the name.
-		_, port, _ := net.SplitHostPort(r.Host)
-		name := "dpt-dashboard-" + port
-		if r.Method == http.MethodGet && isKey(r.URL.Query().Get("key")) {
-			// A strict cookie would be withheld after the redirect if the link was on another site, such as
-			// a notebook's. Other sites can still only navigate to the pages, which change nothing.
-			http.SetCookie(w, &http.Cookie{
-				Name: name, Value: key, Path: "/", HttpOnly: true, SameSite: http.SameSiteLaxMode,
-			})
-			if r.URL.Path != "/" { // Tools such as go tool pprof keep no cookies.
-				h.ServeHTTP(w, r)
-				return
-			}
-
-			query := r.URL.Query()
-			query.Del("key")
-			http.Redirect(w, r, (&url.URL{Path: "/", RawQuery: query.Encode()}).String(), http.StatusSeeOther)
+		if subtle.ConstantTimeCompare([]byte(r.PathValue("key")), []byte(a.key)) != 1 || !isLoopback(r.RemoteAddr) {
+			forbid(w, wrongKey)
 			return
 		}
-
-		if c, err := r.Cookie(name); err != nil || !isKey(c.Value) {
-			http.Error(w, "missing or invalid key; open the URL that the command printed",
-				http.StatusForbidden)
-			return
-		}
-		h.ServeHTTP(w, r)
+		h.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), hasKey{}, true)))
 	})
 }

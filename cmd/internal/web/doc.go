@@ -13,7 +13,7 @@
 //
 // HTTP and HTTPS share one port. Health checks and metrics are open on a loopback listener, to any
 // valid certificate and, with [Config.PlainProbes], to all clients. Other pages require the user
-// role, or [Config.Key] from a loopback client. Without TLS and a key, they require a loopback
-// listener, or [Config.Insecure] without PlainProbes. [Config.PrivateMetrics] makes /metrics such
-// a page.
+// role, or a loopback client that puts /key/ and [Config.Key] before their path. Without TLS and a
+// key, they require a loopback listener, or [Config.Insecure] without PlainProbes.
+// [Config.PrivateMetrics] makes /metrics such a page.
 package web

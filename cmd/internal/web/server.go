@@ -94,6 +94,10 @@ func Start(l net.Listener, cfg Config) *Server {
 	p.mux.Handle("GET /healthz", a.forProbes(http.HandlerFunc(p.serveLiveness)))
 	p.mux.Handle("GET /readyz", a.forProbes(http.HandlerFunc(p.serveReadiness)))
 
+	if a.key != "" {
+		p.mux.Handle(keyPrefix+"{key}/", a.belowKey(p.mux))
+	}
+
 	protect := a.forProbes
 	if cfg.PrivateMetrics {
 		protect = a.forUsers
@@ -145,12 +149,20 @@ func (p *Server) Addr() string {
 
 // URL returns the URL of a page for local clients. path has no leading slash.
 func (p *Server) URL(path string) string {
+	if p != nil && p.usesKey() {
+		return "http://" + p.Addr() + keyPrefix + p.access.key + "/" + path
+	}
+	return p.PublicURL(path)
+}
+
+func (p *Server) usesKey() bool { return p.access.key != "" && isLoopback(p.Addr()) }
+
+// PublicURL is like URL, but omits the access key, so it may be logged.
+func (p *Server) PublicURL(path string) string {
 	switch {
 	case p == nil:
 		return ""
-	case p.access.key != "" && isLoopback(p.Addr()):
-		return "http://" + p.Addr() + "/" + path + "?key=" + p.access.key
-	case p.access.secure.Enabled():
+	case p.access.secure.Enabled() && !p.usesKey():
 		return "https://" + p.Addr() + "/" + path
 	}
 	return "http://" + p.Addr() + "/" + path

@@ -166,8 +166,7 @@ func (c *cluster) leader(t *testing.T) (leader string) {
 	t.Helper()
 	await(t, "a leader", func() bool {
 		for id, page := range c.pages {
-			base, _, _ := strings.Cut(page, "?")
-			r, err := http.Get(base + "metrics")
+			r, err := http.Get(page + "metrics")
 			if err != nil {
 				continue
 			}

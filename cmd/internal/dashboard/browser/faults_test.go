@@ -22,17 +22,12 @@ func (f fault) inject(t *testing.T, page string) string {
 	t.Helper()
 	to, err := url.Parse(page)
 	require.NoError(t, err)
-	key := &http.Cookie{Name: "dpt-dashboard-" + to.Port(), Value: to.Query().Get("key")}
-	to.RawQuery = ""
 
 	server := httptest.NewServer(&httputil.ReverseProxy{
 		FlushInterval: -1,
-		Rewrite: func(r *httputil.ProxyRequest) {
-			r.SetURL(to)
-			r.Out.AddCookie(key)
-		},
+		Rewrite:       func(r *httputil.ProxyRequest) { r.SetURL(to) },
 		ModifyResponse: func(r *http.Response) error {
-			if strings.HasPrefix(r.Request.URL.Path, "/static/") {
+			if strings.Contains(r.Request.URL.Path, "/static/") {
 				return nil
 			}
 			r.Body = &faultyBody{f, r.Body, bufio.NewReader(r.Body), nil}

@@ -67,7 +67,7 @@ function append(batch) {
 }
 
 async function fetchSteps(of, after, through, points) {
-  const response = await fetch(`/steps?${new URLSearchParams({ job: of, after, through, points })}`);
+  const response = await fetch(`steps?${new URLSearchParams({ job: of, after, through, points })}`);
   if (!response.ok) throw new Error(await response.text());
   return { ...emptySteps(), ...await response.json() };
 }
@@ -408,7 +408,7 @@ async function lost() {
   for (const pill of pills) Object.assign(pill, { className: 'pill', textContent: 'unknown' });
 
   const request = { method: 'HEAD', cache: 'no-store', signal: AbortSignal.timeout(1000) };
-  const response = await fetch('/static/dashboard.css', request).catch(() => null);
+  const response = await fetch('static/dashboard.css', request).catch(() => null);
   $('locked').hidden = response?.status !== 403;
   $('gone').hidden = ended || response != null;
 }
@@ -418,7 +418,7 @@ function listen() {
   disconnect();
   if (document.hidden) return;
   timer = setTimeout(lost, 2 * silenceLimit); // The first message may need to read many runs.
-  source = new EventSource(`/events${location.search}`);
+  source = new EventSource(`events${location.search}`);
   source.onmessage = (event) => {
     heard();
     applyMessage(JSON.parse(event.data));

@@ -3,7 +3,6 @@ package process
 import (
 	"io"
 	"net/http"
-	"net/http/cookiejar"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -54,11 +53,8 @@ func TestPagesShowOnlyTheLostReplica(t *testing.T) {
 
 	dashboard := start(t, "dpt", "dashboard", coord)
 	require.True(t, dashboard.stdout.Await("\n"), dashboard.stderr.String())
-	jar, err := cookiejar.New(nil)
-	require.NoError(t, err)
-	browser := http.Client{Jar: jar}
 	readPage := func() string {
-		response, err := browser.Get(strings.TrimSpace(dashboard.stdout.String()))
+		response, err := http.Get(strings.TrimSpace(dashboard.stdout.String()))
 		require.NoError(t, err)
 		defer response.Body.Close()
 		body, err := io.ReadAll(response.Body)

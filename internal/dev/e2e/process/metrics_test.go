@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"io"
 	"net/http"
-	"net/http/cookiejar"
 	"path/filepath"
 	"regexp"
 	"strconv"
@@ -63,10 +62,8 @@ func allLines[T any](t *testing.T, path ...string) (list []T) {
 // expectOnDashboard checks values on the dashboard page and in its chart data.
 func expectOnDashboard(t *testing.T, addr, key string, page map[string]float64, steps []outputs.StepLine) {
 	t.Helper()
-	jar, _ := cookiejar.New(nil) // It cannot fail.
-	browser := http.Client{Jar: jar}
 	fetch := func(path string) string {
-		r, err := browser.Get(addr + path)
+		r, err := http.Get(addr + key + path)
 		require.NoError(t, err)
 		defer r.Body.Close()
 		text, err := io.ReadAll(r.Body)
@@ -76,7 +73,7 @@ func expectOnDashboard(t *testing.T, addr, key string, page map[string]float64, 
 		return string(text)
 	}
 
-	text := fetch("/?" + key)
+	text := fetch("/")
 	for id, want := range page {
 		_, after, _ := strings.Cut(text, `id="`+id+`" value="`)
 		value, _, _ := strings.Cut(after, `"`)
@@ -188,7 +185,7 @@ func TestMetrics(t *testing.T) {
 	}
 
 	file := regexp.MustCompile(`browser.*url_file"?[=:]"?([^"\n]+)`).FindStringSubmatch(c.stderr.String())[1]
-	key := regexp.MustCompile(`key=\w+`).FindString(string(testutil.ReadFile(t, file)))
+	key := regexp.MustCompile(`/key/\w+`).FindString(string(testutil.ReadFile(t, file)))
 	expectOnDashboard(t, coord, key, map[string]float64{
 		"step":        7,
 		"last-loss":   step.Loss,
