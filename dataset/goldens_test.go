@@ -71,8 +71,8 @@ func TestScoreGoldens(t *testing.T) {
 }
 
 func TestSquadGoldens(t *testing.T) {
-	squadF1 := bestReference(squadF1)
-	squadExact := bestReference(squadExactMatch)
+	f1 := metric{count: bestReference(squadF1)}
+	exact := metric{count: bestReference(squadExactMatch)}
 	g := readGoldens(t)
 	for _, w := range g.Words {
 		assert.Equalf(t, w.Words, normalizeAnswer(w.Text), "words of %q", w.Text)
@@ -80,7 +80,7 @@ func TestSquadGoldens(t *testing.T) {
 
 	for _, p := range g.Squad {
 		s := &Split{Eval: []Example{{Answers: []string{p.Target}}}}
-		got := []float64{squadF1(s, []string{p.Prediction}), squadExact(s, []string{p.Prediction})}
+		got := []float64{s.tally(f1, []string{p.Prediction}).value(), s.tally(exact, []string{p.Prediction}).value()}
 		assert.InDelta(t, 100*p.Result[0], got[0], 1e-9)
 		assert.Equal(t, 100*p.Result[1], got[1])
 	}

@@ -13,16 +13,15 @@ const itemF1, itemPrecision, itemRecall = "item_f1", "item_precision", "item_rec
 func itemMetrics() []string { return []string{itemF1, itemPrecision, itemRecall, "exact_match"} }
 
 // itemCounts counts distinct items.
-type itemCounts struct{ hits, predicted, actual int }
+type itemCounts struct{ hits, predicted, actual float64 }
 
-func (c itemCounts) precision() float64 { return percent(c.hits, max(c.predicted, 1)) }
-func (c itemCounts) recall() float64    { return percent(c.hits, max(c.actual, 1)) }
-func (c itemCounts) f1() float64        { return percent(2*c.hits, max(c.predicted+c.actual, 1)) }
+func (c itemCounts) precision() fraction { return fraction{c.hits, c.predicted} }
+func (c itemCounts) recall() fraction    { return fraction{c.hits, c.actual} }
+func (c itemCounts) f1() fraction        { return fraction{2 * c.hits, c.predicted + c.actual} }
 
-// overItems returns a metric that applies score to the pooled counts.
-func overItems(score func(itemCounts) float64) func(*Split, []string) float64 {
-	return func(s *Split, predictions []string) float64 {
-		var c itemCounts
+// overItems returns a metric that pools a fraction of each example's counts.
+func overItems(score func(itemCounts) fraction) func(*Split, []string, counter) {
+	return func(s *Split, predictions []string, add counter) {
 		for i, e := range s.Eval {
 			if len(e.Answers) == 0 {
 				continue
@@ -30,15 +29,13 @@ func overItems(score func(itemCounts) float64) func(*Split, []string) float64 {
 
 			actual := itemsOf(e.Answers[0], e.compoundItems)
 			predicted := itemsOf(predictions[i], e.compoundItems)
-			c.actual += len(actual)
-			c.predicted += len(predicted)
+			c := itemCounts{predicted: float64(len(predicted)), actual: float64(len(actual))}
 			for item := range predicted {
-				if actual[item] {
-					c.hits++
-				}
+				c.hits += oneIf(actual[item])
 			}
+			f := score(c)
+			add(i, 0, f.part, f.whole)
 		}
-		return score(c)
 	}
 }
 

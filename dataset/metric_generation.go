@@ -117,17 +117,17 @@ func countNGrams(counts map[string]int, words []string, n int) {
 // bleuOrder is the maximum n-gram order.
 const bleuOrder = 4
 
-// corpusBLEU computes corpus BLEU with sacrebleu's defaults: the 13a tokenizer and exponential smoothing.
-// references holds the reference texts of each prediction. The result is a percentage.
-func corpusBLEU(references [][]string, predictions []string) float64 {
-	var hits, total [bleuOrder]int
-	var length, wantedLength int
+// bleuFractions counts BLEU's fractions: the matched and total n-grams of each order, and then the
+// lengths of the predictions and of the references.
+const bleuFractions = bleuOrder + 1
+
+// bleu counts corpus BLEU with sacrebleu's defaults: the 13a tokenizer and exponential smoothing.
+func bleu(s *Split, predictions []string, add counter) {
 	for i, p := range predictions {
 		words := bleuWords(p)
-		length += len(words)
 		wanted := map[string]int{}
 		nearest := -1
-		for _, a := range references[i] {
+		for _, a := range s.Eval[i].Answers {
 			answer := bleuWords(a)
 			gap := distance(len(answer), len(words))
 			nearestGap := distance(nearest, len(words))
@@ -146,46 +146,45 @@ func corpusBLEU(references [][]string, predictions []string) float64 {
 			}
 		}
 
-		wantedLength += nearest
 		for n := range bleuOrder {
 			counts := map[string]int{}
 			countNGrams(counts, words, n+1)
+			var hits, total int
 			for sequence, k := range counts {
-				hits[n] += min(k, wanted[sequence])
-				total[n] += k
+				hits += min(k, wanted[sequence])
+				total += k
 			}
+			add(i, n, float64(hits), float64(total))
 		}
+		add(i, bleuOrder, float64(len(words)), float64(max(nearest, 0)))
 	}
-
-	return bleuOf(hits, total, length, wantedLength)
 }
 
 func distance(a, b int) int { return max(a-b, b-a) }
 
-// bleuOf computes BLEU from the matched and total n-gram counts and from the prediction and
-// reference lengths.
-func bleuOf(hits, total [bleuOrder]int, length, wanted int) float64 {
-	if hits == [bleuOrder]int{} {
+// bleuOf computes BLEU in percent from the sums of its fractions.
+func bleuOf(sums []fraction) float64 {
+	if sums[0].part == 0 { // No longer n-gram can match either.
 		return 0
 	}
 
 	var logs float64
 	smoothing := 1.0
-	for n := range bleuOrder {
-		if total[n] == 0 {
+	for _, grams := range sums[:bleuOrder] {
+		if grams.whole == 0 {
 			return 0
 		}
-		precision := float64(hits[n]) / float64(total[n])
-		if hits[n] == 0 {
+		precision := grams.part / grams.whole
+		if grams.part == 0 {
 			smoothing *= 2
-			precision = 1 / (smoothing * float64(total[n]))
+			precision = 1 / (smoothing * grams.whole)
 		}
 		logs += math.Log(precision)
 	}
 
 	brevity := 1.0
-	if length < wanted {
-		brevity = math.Exp(1 - float64(wanted)/float64(length))
+	if length := sums[bleuOrder]; length.part < length.whole {
+		brevity = math.Exp(1 - length.whole/length.part)
 	}
 	return 100 * brevity * math.Exp(logs/bleuOrder)
 }

@@ -15,8 +15,9 @@ import (
 type metric struct {
 	name    string
 	heading string // heading is the abbreviation used in tables.
-	// compute returns the metric of one prediction for each example of s.Eval, in percent.
-	compute func(s *Split, predictions []string) float64
+	// count adds the terms of one prediction for each example of s.Eval.
+	count   func(s *Split, predictions []string, add counter)
+	pooling pooling // pooling defaults to meanOfAll.
 	needs   need
 }
 
@@ -35,34 +36,33 @@ const (
 // metricTable holds the variants of each supported metric. The first variant that fits the task
 // applies.
 var metricTable = map[string][]metric{
-	"accuracy": {{heading: "Acc.", needs: classes, compute: func(s *Split, p []string) float64 {
-		return s.accuracy(s.classesOf(p))
-	}}, {heading: "Acc.", needs: labelSets, compute: subsetAccuracy}},
+	"accuracy": {
+		{heading: "Acc.", needs: classes, count: accuracy},
+		{heading: "Acc.", needs: labelSets, count: subsetAccuracy},
+	},
 	"f1_macro": {
-		{heading: "F1", needs: classes, compute: macroF1},
-		{heading: "F1", needs: labelSets, compute: macroF1},
+		{heading: "F1", needs: classes, count: macroF1, pooling: meanOfDefined},
+		{heading: "F1", needs: labelSets, count: macroF1},
 	},
-	"f1_micro": {{heading: "F1", needs: labelSets, compute: microF1}},
+	"f1_micro": {{heading: "F1", needs: labelSets, count: microF1}},
 	"f1": {
-		{heading: "F1", needs: twoClasses, compute: func(s *Split, p []string) float64 {
-			return s.f1(s.classesOf(p), 1)
-		}},
-		{heading: "F1", needs: freeText, compute: bestReference(tokenF1)},
+		{heading: "F1", needs: twoClasses, count: binaryF1},
+		{heading: "F1", needs: freeText, count: bestReference(tokenF1)},
 	},
-	"f1a": {{heading: "F1", needs: twoClasses, compute: answerF1}},
+	"f1a": {{heading: "F1", needs: twoClasses, count: answerF1}},
 	"em": {
-		{heading: "EM", needs: classes, compute: groupExactMatch},
-		{heading: "EM", needs: freeText, compute: bestReference(squadExactMatch)},
+		{heading: "EM", needs: classes, count: groupExactMatch},
+		{heading: "EM", needs: freeText, count: bestReference(squadExactMatch)},
 	},
-	"exact_match": {{heading: "Exact", needs: freeText, compute: bestReference(exactMatch)}},
-	"rouge1":      {{heading: "R-1", needs: freeText, compute: bestReference(rougeN(1))}},
-	"rouge2":      {{heading: "R-2", needs: freeText, compute: bestReference(rougeN(2))}},
-	"rougeL":      {{heading: "R-L", needs: freeText, compute: bestReference(rougeL)}},
-	"rougeLsum":   {{heading: "R-Lsum", needs: freeText, compute: bestReference(rougeLsum)}},
-	itemF1:        {{heading: "Item F1", needs: lists, compute: overItems(itemCounts.f1)}},
-	itemPrecision: {{heading: "Item P", needs: lists, compute: overItems(itemCounts.precision)}},
-	itemRecall:    {{heading: "Item R", needs: lists, compute: overItems(itemCounts.recall)}},
-	"bleu":        {{heading: "BLEU", needs: freeText, compute: bleu}},
+	"exact_match": {{heading: "Exact", needs: freeText, count: bestReference(exactMatch)}},
+	"rouge1":      {{heading: "R-1", needs: freeText, count: bestReference(rougeN(1))}},
+	"rouge2":      {{heading: "R-2", needs: freeText, count: bestReference(rougeN(2))}},
+	"rougeL":      {{heading: "R-L", needs: freeText, count: bestReference(rougeL)}},
+	"rougeLsum":   {{heading: "R-Lsum", needs: freeText, count: bestReference(rougeLsum)}},
+	itemF1:        {{heading: "Item F1", needs: lists, count: overItems(itemCounts.f1)}},
+	itemPrecision: {{heading: "Item P", needs: lists, count: overItems(itemCounts.precision)}},
+	itemRecall:    {{heading: "Item R", needs: lists, count: overItems(itemCounts.recall)}},
+	"bleu":        {{heading: "BLEU", needs: freeText, count: bleu, pooling: asBLEU}},
 }
 
 // longTextMetrics returns the default metrics of targets that rarely match exactly. They include
@@ -126,65 +126,55 @@ func lookupMetric(name string, s *spec) (metric, error) {
 	return metric{}, fmt.Errorf("metric %s does not fit %d labels, want accuracy or f1_macro", name, labels)
 }
 
-// macroF1 returns the unweighted mean of the per-class F1. As in scikit-learn, it omits the classes
-// that neither occur nor are predicted, unless the task is multi-label. An invalid prediction
+// macroF1 counts the F1 of each class, for their unweighted mean. As in scikit-learn, that omits the
+// classes that neither occur nor are predicted, unless the task is multi-label. An invalid prediction
 // counts only as a false negative.
-func macroF1(s *Split, predictions []string) float64 {
-	var sum, n float64
-	for _, c := range s.classReports(predictions) {
-		if c.Support+c.predicted > 0 || s.Task.MultiLabel() {
-			sum += c.F1
-			n++
-		}
+func macroF1(s *Split, predictions []string, add counter) {
+	lastClass := len(s.Task.spec.TaskConfig.Labels) - 1
+	if lastClass >= 0 {
+		add(0, lastClass, 0, 0) // The mean must know of all classes.
 	}
-	return sum / max(n, 1)
+	s.eachOutcome(predictions, func(example, class int, predicted, actual bool) {
+		add(example, class, 2*oneIf(predicted && actual), oneIf(predicted)+oneIf(actual))
+	})
 }
 
 // answerF1 is MultiRC's F1 of the true answers over all answers of all questions. An invalid
 // prediction counts as the opposite of its label.
-func answerF1(s *Split, predictions []string) float64 {
+func answerF1(s *Split, predictions []string, add counter) {
 	classes := s.classesOf(predictions)
 	for i, c := range classes {
 		if c < 0 && s.Eval[i].Label >= 0 {
 			classes[i] = 1 - s.Eval[i].Label
 		}
 	}
-	return s.f1(classes, 1)
+	s.countF1(classes, add)
 }
 
-// groupExactMatch returns the percentage of groups, such as MultiRC questions, whose examples are
-// all correct. An ungrouped example forms its own group.
-func groupExactMatch(s *Split, predictions []string) float64 {
-	wrong := map[string]bool{}
+// groupExactMatch counts the groups, such as MultiRC questions, whose examples are all correct.
+func groupExactMatch(s *Split, predictions []string, add counter) {
+	unitOf, units := s.units()
+	wrong := make([]bool, units)
+	member := make([]int, units)
 	for i, c := range s.classesOf(predictions) {
-		e := s.Eval[i]
-		group := e.Group
-		if group == "" {
-			group = "#" + e.ID
-		}
+		unit := unitOf[i]
 		invalid := c < 0
-		wrong[group] = wrong[group] || invalid || c != e.Label
+		wrong[unit] = wrong[unit] || invalid || c != s.Eval[i].Label
+		member[unit] = i
 	}
 
-	right := 0
-	for _, w := range wrong {
-		if !w {
-			right++
-		}
+	for unit, example := range member {
+		add(example, 0, oneIf(!wrong[unit]), 1)
 	}
-
-	return percent(right, len(wrong))
 }
 
 // bestReference returns a metric that averages a score between 0 and 1 over the predictions, using
 // the best reference for each.
-func bestReference(score func(answer, prediction string) float64) func(*Split, []string) float64 {
-	return func(s *Split, predictions []string) float64 {
-		var sum float64
+func bestReference(score func(answer, prediction string) float64) func(*Split, []string, counter) {
+	return func(s *Split, predictions []string, add counter) {
 		for i, p := range predictions {
-			sum += bestScore(score, s.Eval[i].Answers, p)
+			add(i, 0, bestScore(score, s.Eval[i].Answers, p), 1)
 		}
-		return 100 * sum / float64(len(predictions))
 	}
 }
 
@@ -210,14 +200,6 @@ func exactMatch(answer, prediction string) float64 {
 		return 1
 	}
 	return 0
-}
-
-func bleu(s *Split, predictions []string) float64 {
-	references := make([][]string, len(s.Eval))
-	for i, e := range s.Eval {
-		references[i] = e.Answers
-	}
-	return corpusBLEU(references, predictions)
 }
 
 // UnsuitableMetrics returns the task's metrics that mishandle more than a tenth of the letters in

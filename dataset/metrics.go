@@ -19,8 +19,8 @@ type Metric struct {
 // Metrics are a task's metrics in a fixed order.
 type Metrics []Metric
 
-// f1PerAnswer names a second version of ReCoRD's F1, which is reported only for comparison.
-const f1PerAnswer = "f1_per_answer"
+// F1PerAnswer names a second version of ReCoRD's F1, which is reported only for comparison.
+const F1PerAnswer = "f1_per_answer"
 
 // Primary returns the F1 over a list's items if m has it. Otherwise it returns the mean of the
 // task's own metrics, which is SuperGLUE's task score, or 0 if m is empty.
@@ -46,7 +46,7 @@ func (m Metrics) mean() float64 {
 	var sum float64
 	count := 0
 	for _, one := range m {
-		if one.Name != f1PerAnswer {
+		if one.Name != F1PerAnswer {
 			sum += one.Value
 			count++
 		}

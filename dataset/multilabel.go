@@ -56,23 +56,15 @@ func checkMultiLabel(d TaskConfig, targets []string) error {
 	return nil
 }
 
-// subsetAccuracy returns the percentage of examples whose set of labels is predicted exactly.
-func subsetAccuracy(s *Split, predictions []string) float64 {
-	right := 0
+// subsetAccuracy counts the examples whose set of labels is predicted exactly.
+func subsetAccuracy(s *Split, predictions []string, add counter) {
 	for i, e := range s.Eval {
-		if e.Unseen == nil && slices.Equal(s.predictedClasses(e, predictions[i]), s.Task.Classes(s.Template, e)) {
-			right++
-		}
+		isEqual := slices.Equal(s.predictedClasses(e, predictions[i]), s.Task.Classes(s.Template, e))
+		add(i, 0, oneIf(isEqual && e.Unseen == nil), 1)
 	}
-	return percent(right, len(predictions))
 }
 
-// microF1 returns the F1 of the pooled counts of all classes.
-func microF1(s *Split, predictions []string) float64 {
-	var hits, total int
-	for _, c := range s.classReports(predictions) {
-		hits += c.hits
-		total += c.predicted + c.Support
-	}
-	return percent(2*hits, max(total, 1))
+// microF1 counts the F1 of all classes in one fraction.
+func microF1(s *Split, predictions []string, add counter) {
+	macroF1(s, predictions, func(example, _ int, part, whole float64) { add(example, 0, part, whole) })
 }

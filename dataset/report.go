@@ -15,9 +15,10 @@ const (
 
 // Report shows where predictions succeed and fail. A free-text task has only Samples.
 type Report struct {
-	Classes    []ClassReport `json:"classes,omitempty"`    // Classes is sorted by ascending F1.
-	Confusions []Confusion   `json:"confusions,omitempty"` // Confusions has the most frequent first.
-	Samples    []Sample      `json:"samples,omitempty"`
+	Classes []ClassReport `json:"classes,omitempty"` // Classes is sorted by ascending F1.
+	// Confusions has the most frequent first. A last one sums the rest, so that they count every error.
+	Confusions []Confusion `json:"confusions,omitempty"`
+	Samples    []Sample    `json:"samples,omitempty"`
 }
 
 // ClassReport holds the scores of one class in percent. An undefined score is 0.
@@ -29,6 +30,23 @@ type ClassReport struct {
 	Support   int     `json:"support"` // Support is the number of examples that have the label.
 
 	hits, predicted int
+}
+
+// NewClassReport scores a class that was predicted for some examples, of which hits have the label.
+func NewClassReport(label string, hits, predicted, support int) ClassReport {
+	return ClassReport{
+		Label: label, Support: support, hits: hits, predicted: predicted,
+		Precision: percent(hits, max(predicted, 1)),
+		Recall:    percent(hits, max(support, 1)),
+		F1:        percent(2*hits, max(predicted+support, 1)),
+	}
+}
+
+// WeakestFirst sorts classes in place, and omits those that neither occur nor are predicted.
+func WeakestFirst(classes []ClassReport) []ClassReport {
+	classes = slices.DeleteFunc(classes, func(c ClassReport) bool { return c.Support+c.predicted == 0 })
+	slices.SortStableFunc(classes, func(a, b ClassReport) int { return cmp.Compare(a.F1, b.F1) })
+	return classes
 }
 
 // Confusion counts the examples of one label that were predicted as another.
@@ -49,10 +67,7 @@ type Sample struct {
 func (s *Split) Report(predictions []string) *Report {
 	r := &Report{}
 	if s.Task.Labels(s.Template) != nil {
-		r.Classes = slices.DeleteFunc(s.classReports(predictions), func(c ClassReport) bool {
-			return c.Support+c.predicted == 0
-		})
-		slices.SortStableFunc(r.Classes, func(a, b ClassReport) int { return cmp.Compare(a.F1, b.F1) })
+		r.Classes = WeakestFirst(s.classReports(predictions))
 		r.Confusions = s.confusions(predictions)
 	}
 
@@ -92,68 +107,85 @@ func (s *Split) predictedClasses(e Example, prediction string) []int32 {
 	return nil
 }
 
-// classReports scores the classes of a task with labels in class order, then the unseen labels.
-func (s *Split) classReports(predictions []string) []ClassReport {
+// eachOutcome visits each class that an example has or is predicted to have. It returns the names of
+// the classes, which are the task's and then the unseen labels. A task without labels has none.
+func (s *Split) eachOutcome(predictions []string, visit func(example, class int, predicted, actual bool)) []string {
 	names := s.Task.LabelNames()
 	if names == nil {
 		return nil
 	}
 
-	list := make([]ClassReport, len(names))
 	unseen := map[string]int{}
 	for i, e := range s.Eval {
 		actual := s.Task.Classes(s.Template, e)
+		predicted := s.predictedClasses(e, predictions[i])
 		for _, class := range actual {
 			if class >= 0 {
-				list[class].Support++
+				visit(i, int(class), slices.Contains(predicted, class), true)
+			}
+		}
+		for _, class := range predicted {
+			if !slices.Contains(actual, class) {
+				visit(i, int(class), true, false)
 			}
 		}
 
 		for _, label := range e.Unseen {
 			if _, ok := unseen[label]; !ok {
-				unseen[label] = len(list)
+				unseen[label] = len(names)
 				names = append(names, label)
-				list = append(list, ClassReport{})
 			}
-			list[unseen[label]].Support++
-		}
-
-		for _, class := range s.predictedClasses(e, predictions[i]) {
-			list[class].predicted++
-			if slices.Contains(actual, class) {
-				list[class].hits++
-			}
+			visit(i, unseen[label], false, true)
 		}
 	}
+	return names
+}
 
-	for i := range list {
-		c := &list[i]
-		c.Label = names[i]
-		c.Precision = percent(c.hits, max(c.predicted, 1))
-		c.Recall = percent(c.hits, max(c.Support, 1))
-		c.F1 = percent(2*c.hits, max(c.predicted+c.Support, 1))
+// classReports scores the classes in the order of eachOutcome.
+func (s *Split) classReports(predictions []string) (list []ClassReport) {
+	hits, predicted, support := map[int]int{}, map[int]int{}, map[int]int{}
+	names := s.eachOutcome(predictions, func(_, class int, isPredicted, isActual bool) {
+		hits[class] += int(oneIf(isPredicted && isActual))
+		predicted[class] += int(oneIf(isPredicted))
+		support[class] += int(oneIf(isActual))
+	})
+	for class, name := range names {
+		list = append(list, NewClassReport(name, hits[class], predicted[class], support[class]))
 	}
-
 	return list
 }
 
-// confusions returns the most frequent errors of a single-label task.
+// confusions returns the errors of a single-label task, including those of unseen labels.
 func (s *Split) confusions(predictions []string) (list []Confusion) {
+	if s.Task.MultiLabel() {
+		return nil
+	}
+
 	names := append([]string{"(no valid label)"}, s.Task.LabelNames()...)
-	index := map[[2]int]int{}
+	index := map[Confusion]int{}
 	for i, class := range s.classesOf(predictions) {
-		label := s.Eval[i].Label
-		if label < 0 || class == label {
+		e := s.Eval[i]
+		if class >= 0 && class == e.Label {
 			continue
 		}
-		key := [2]int{label, class}
-		if _, ok := index[key]; !ok {
-			index[key] = len(list)
-			list = append(list, Confusion{Label: names[label+1], Predicted: names[class+1]})
+		pair := Confusion{Label: names[e.Label+1], Predicted: names[class+1]}
+		if len(e.Unseen) > 0 {
+			pair.Label = e.Unseen[0]
 		}
-		list[index[key]].Count++
+		if _, ok := index[pair]; !ok {
+			index[pair] = len(list)
+			list = append(list, pair)
+		}
+		list[index[pair]].Count++
 	}
 
 	slices.SortStableFunc(list, func(a, b Confusion) int { return b.Count - a.Count })
-	return list[:min(len(list), reportedConfusions)]
+	if len(list) <= reportedConfusions+1 {
+		return list
+	}
+	rest := Confusion{Label: fmt.Sprintf("(%d other pairs)", len(list)-reportedConfusions)}
+	for _, c := range list[reportedConfusions:] {
+		rest.Count += c.Count
+	}
+	return append(list[:reportedConfusions], rest)
 }

@@ -50,3 +50,19 @@ func TestMultiLabel(t *testing.T) {
 		assert.ErrorContainsf(t, err, `"y"`, "%s, want an error that names the field", bad)
 	}
 }
+
+func TestConfusionsCountEveryError(t *testing.T) {
+	s, err := splitWithLabels(t, false, `"a"`, `"b"`)
+	require.NoError(t, err)
+	predictions := []string{"a", "a"}
+	for i := range 15 {
+		s.Eval = append(s.Eval, Example{Label: -1, Unseen: []string{fmt.Sprint("new ", max(i, 2))}})
+		predictions = append(predictions, "c")
+	}
+
+	list := s.Report(predictions).Confusions
+	require.Len(t, list, reportedConfusions+1)
+	assert.Equal(t, Confusion{"new 2", "c", 3}, list[0])
+	assert.Equal(t, Confusion{"b", "a", 1}, list[1])
+	assert.Equal(t, Confusion{"(4 other pairs)", "", 4}, list[reportedConfusions])
+}

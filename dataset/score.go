@@ -11,6 +11,12 @@ import (
 // order. A prediction that matches no label is incorrect. Score returns an error if the split is
 // empty or unlabeled.
 func (s *Split) Score(predictions []string) (Metrics, error) {
+	tally, err := s.Tally(predictions)
+	return tally.Metrics(), err
+}
+
+// Tally is like Score, but keeps what each example adds to the metrics.
+func (s *Split) Tally(predictions []string) (Tally, error) {
 	switch {
 	case s.Task.spec == nil:
 		return nil, fmt.Errorf("cannot score a split without a task, want one of %s", strings.Join(Tasks(), ", "))
@@ -24,28 +30,24 @@ func (s *Split) Score(predictions []string) (Metrics, error) {
 	}
 
 	s, predictions = s.mergeReferences(predictions)
-	metrics := s.Task.spec.metrics
-	m := make(Metrics, len(metrics))
-	for i, one := range metrics {
-		m[i] = Metric{Name: one.name, Value: one.compute(s, predictions)}
+	var t Tally
+	for _, m := range s.Task.spec.metrics {
+		t = append(t, s.tally(m, predictions))
 	}
 
 	if s.Template == Paper && s.Task.Name() == "record" {
-		m = append(m, Metric{Name: f1PerAnswer, Value: s.f1PerAnswer(predictions)})
+		t = append(t, s.tally(metric{name: F1PerAnswer, count: countPerAnswer}, predictions))
 	}
-	return m, nil
+	return t, nil
 }
 
-// f1PerAnswer returns ReCoRD's F1 as the DPT reference implementation computes it. That evaluates a
+// countPerAnswer counts ReCoRD's F1 as the DPT reference implementation does. That evaluates a
 // query once for each of its answers, and so favors the queries that are easier to answer.
-func (s *Split) f1PerAnswer(predictions []string) float64 {
-	var sum float64
-	answers := 0
+func countPerAnswer(s *Split, predictions []string, add counter) {
 	for i, e := range s.Eval {
-		sum += float64(float64(len(e.Answers)) * bestScore(squadF1, e.Answers, predictions[i]))
-		answers += len(e.Answers)
+		answers := float64(len(e.Answers))
+		add(i, 0, answers*bestScore(squadF1, e.Answers, predictions[i]), answers)
 	}
-	return 100 * sum / float64(answers)
 }
 
 // classesOf returns the class of each prediction, or -1 for an invalid one.
@@ -69,36 +71,29 @@ func (s *Split) classOf(e Example, prediction string) int {
 	return s.Task.spec.targetClass(s.Template, prediction)
 }
 
-// accuracy returns the percentage of correct classes.
-func (s *Split) accuracy(classes []int) float64 {
-	right := 0
-	for i, c := range classes {
-		if c >= 0 && c == s.Eval[i].Label {
-			right++
-		}
+// accuracy counts the correct classes.
+func accuracy(s *Split, predictions []string, add counter) {
+	for i, c := range s.classesOf(predictions) {
+		add(i, 0, oneIf(c >= 0 && c == s.Eval[i].Label), 1)
 	}
-	return percent(right, len(classes))
 }
 
-// f1 returns the F1 of one class in percent, or 0 if the class never occurs.
-func (s *Split) f1(classes []int, class int) float64 {
-	var hit, predicted, actual int
-	for i, c := range classes {
-		if c == class {
-			predicted++
-		}
-		if s.Eval[i].Label == class {
-			actual++
-			if c == class {
-				hit++
-			}
-		}
-	}
+// binaryF1 counts the F1 of the second class.
+func binaryF1(s *Split, predictions []string, add counter) { s.countF1(s.classesOf(predictions), add) }
 
-	if predicted+actual == 0 {
-		return 0
+func (s *Split) countF1(classes []int, add counter) {
+	for i, c := range classes {
+		predicted := oneIf(c == 1)
+		actual := oneIf(s.Eval[i].Label == 1)
+		add(i, 0, 2*predicted*actual, predicted+actual)
 	}
-	return percent(2*hit, predicted+actual)
+}
+
+func oneIf(holds bool) float64 {
+	if holds {
+		return 1
+	}
+	return 0
 }
 
 func percent(part, whole int) float64 { return 100 * float64(part) / float64(whole) }

@@ -63,7 +63,8 @@ func TestTextGoldens(t *testing.T) {
 
 	compareScores(t, "", examples, predictions, g.Scores)
 	for i, want := range g.Bleu {
-		got := bleu(&Split{Eval: examples[i : i+1]}, predictions[i:i+1])
+		one := &Split{Eval: examples[i : i+1]}
+		got := one.tally(metricTable["bleu"][0], predictions[i:i+1]).value()
 		assert.InDeltaf(t, want, got, 1e-7,
 			"BLEU of %q for %q is %v, want %v", predictions[i], examples[i].Answers, got, want)
 	}

@@ -19,17 +19,20 @@ import (
 	"github.com/dptune/dpt/model/pipeline"
 )
 
-// Study scores the chosen state of many runs on test rows. The zero value uses each run's test split.
+// Study scores the chosen state of many runs. The zero value uses each run's test split.
 type Study struct {
-	// Rows selects other rows than a run's test split, if it has Data. The runs supply the format.
+	// Rows selects other rows than a run's test split, if it has Data. The split "val" selects the rows that
+	// chose each state. The runs supply the format, and Metrics adds to their metrics.
 	Rows    Config
 	Options model.Options
 	// Open, if set, replaces [pipeline.Open]. It is called once for all adapters of one model.
 	Open func(context.Context, pipeline.Config, *run.Run) (*pipeline.Pipeline, error)
 }
 
-// Score writes [sweep.TestScores] for each finished run in and below dir, unless the run has them for
-// the same rows and dtype. It reads all rows before it loads a model, so that a mistake shows at once.
+// Score writes the [sweep.Scores] of each finished run in and below dir, unless the run has them for the
+// same rows, metrics and dtype.
+//
+// It reads all rows before it loads a model, so that a mistake shows at once.
 func (s Study) Score(ctx context.Context, dir string) error {
 	s.Rows.Logger = cmp.Or(s.Rows.Logger, slog.Default())
 	s.Rows.Findings = cmp.Or(s.Rows.Findings, new(dataset.Findings))
@@ -50,7 +53,7 @@ func (s Study) Score(ctx context.Context, dir string) error {
 	return nil
 }
 
-// candidate is a finished run with its test rows.
+// candidate is a finished run with the rows to score.
 type candidate struct {
 	sweep.Found
 	splits []Split
@@ -72,41 +75,20 @@ func (c candidate) rowsDigest() string {
 	return job.RowsDigest(splits)
 }
 
-// plan returns the runs that have no current scores.
-func (s Study) plan(ctx context.Context, dir string) (pending []candidate, _ error) {
-	found, err := sweep.Search(dir)
-	if err != nil {
-		return nil, err
+func (c candidate) examples() (n int) {
+	for _, split := range c.splits {
+		n += split.Scored()
 	}
+	return n
+}
 
-	loaded := map[string][]Split{}
-	for _, f := range found {
-		if f.Run == nil || !f.Run.Finished || f.Run.Settings == nil {
-			continue
-		}
-		spec, chosen := f.Run.Spec, f.Run.Settings
-		key := fmt.Sprint(chosen.Data, chosen.Reading, spec.Task, spec.TaskConfigs, spec.Template, spec.TrainDigest)
-		if loaded[key] == nil {
-			loaded[key], err = s.load(ctx, f.Run)
-			if err != nil {
-				return nil, fmt.Errorf("run %s: %w", f.Dir, err)
-			}
-		}
+func (s Study) validates() bool { return s.Rows.Split == "val" }
 
-		c := candidate{Found: f, splits: loaded[key]}
-		if c.rowsDigest() == f.Run.EvalRowsDigest {
-			return nil, fault.Permanent(fmt.Errorf("run %s was validated on these rows, so they chose its state and "+
-				"cannot test it; pass a file of other rows as --data", f.Dir))
-		}
-		known, err := sweep.ReadTestScores(f.Dir, f.Run)
-		if err != nil {
-			return nil, err
-		}
-		if known == nil || known.RowsDigest != c.rowsDigest() || known.DType != s.dtype() {
-			pending = append(pending, c)
-		}
+func (s Study) file() sweep.ScoresFile {
+	if s.validates() {
+		return sweep.ValidationScores
 	}
-	return pending, nil
+	return sweep.TestScores
 }
 
 func (s Study) dtype() string { return cmp.Or(s.Options.DType, "auto") }
@@ -126,7 +108,11 @@ func (s Study) load(ctx context.Context, r *run.Run) ([]Split, error) {
 	if rows.Data == "" {
 		rows.Job = r.Settings
 	}
-	if !dataset.IsDataFile(rows.Data) {
+	rows.Metrics = nil // They add to each run's own.
+	if s.validates() {
+		rows.Split = r.Spec.EvalSplit
+		rows.Limit = r.Spec.MaxEvalSamples
+	} else if !dataset.IsDataFile(rows.Data) {
 		rows.Split = "test"
 	}
 
@@ -142,7 +128,7 @@ func (s Study) load(ctx context.Context, r *run.Run) ([]Split, error) {
 		if !split.Labeled {
 			return nil, fault.Permanent(fmt.Errorf("%s has no labels; pass labeled test rows as --data", split.Title))
 		}
-		if 2*split.Seen > len(split.Eval) {
+		if !s.validates() && 2*split.Seen > len(split.Eval) {
 			return nil, fault.Permanent(fmt.Errorf("%d of the %d inputs of %s were trained on, so they cannot test "+
 				"the run; pass a file of other rows as --data", split.Seen, len(split.Eval), split.Title))
 		}
@@ -175,8 +161,12 @@ func (s Study) scoreModel(ctx context.Context, runs []candidate) error {
 	}
 	defer pipe.Close()
 
+	message := "scoring the test rows"
+	if s.validates() {
+		message = "scoring the validation rows"
+	}
 	for i, c := range runs {
-		s.Rows.Logger.Info("scoring the test rows", "run", filepath.Base(c.Dir), "number", i+1, "of", len(runs))
+		s.Rows.Logger.Info(message, "run", filepath.Base(c.Dir), "number", i+1, "of", len(runs))
 		if err := s.scoreRun(ctx, pipe, c); err != nil {
 			return fmt.Errorf("run %s: %w", c.Dir, err)
 		}
@@ -196,21 +186,27 @@ func (s Study) scoreRun(ctx context.Context, pipe *pipeline.Pipeline, c candidat
 		}
 	}
 
-	scores := sweep.TestScores{
+	scores := sweep.Scores{
 		StateDigest: c.Run.StateDigest, AdapterStep: c.Run.AdapterStep, RowsDigest: c.rowsDigest(),
-		DType: s.dtype(), Numerics: pipe.Backbone().Numerics(),
+		Examples: c.examples(), DType: s.dtype(), Numerics: pipe.Backbone().Numerics(),
 	}
 	for _, split := range c.splits {
 		result, err := pipe.Evaluate(ctx, split.Split)
 		if err != nil {
 			return err
 		}
-		scores.Examples += split.Scored()
+		unseen, _ := split.Unseen()
+		scores.Unseen += unseen
+		scores.Sampled = scores.Sampled || split.Sampled
+		if len(c.splits) > 1 {
+			result.Tally = result.Tally.OfTask(split.Task)
+		}
+		scores.Tally = append(scores.Tally, result.Tally...)
 		scores.Metrics = append(scores.Metrics, c.qualify(split, result.Metrics)...)
 		scores.Trivial.Name = split.Trivial.Name
 		scores.Trivial.Metrics = append(scores.Trivial.Metrics, c.qualify(split, split.Trivial.Metrics)...)
 	}
-	return scores.Write(c.Dir)
+	return s.file().Write(c.Dir, &scores)
 }
 
 // qualify names the metrics of a mixture as its validation does, as in "cb.accuracy".

@@ -75,7 +75,7 @@ func TestMixtureIsEvaluatedOnAllTasks(t *testing.T) {
 	}
 	assert.Equal(t, "cb.accuracy cb.f1_macro rte.accuracy", strings.Join(names, " "))
 
-	right, _ := metrics.Get("rte.accuracy")
+	right, _ := metrics.Metrics().Get("rte.accuracy")
 	assert.Equal(t, 100.0, right)
 	assert.Equal(t, (want.Primary()+100)/2, score)
 }

@@ -93,6 +93,12 @@ func (s Spec) PeriodicEvaluations() int64 {
 	return count
 }
 
+// ChoosesState reports whether the evaluated rows decide anything, which makes their score optimistic.
+// They choose one of several states or, in cross-validation, the head's regularization.
+func (s Spec) ChoosesState() bool {
+	return s.PeriodicEvaluations() > 1 || s.EvalSplit == CrossValidation
+}
+
 // These values of Settings.MetricForBest apply to every task.
 const (
 	MetricMean  = "mean"  // The mean of a task's metrics is its SuperGLUE score.
@@ -256,35 +262,24 @@ func (s *EvalSet) Objective(i int) objective.Objective { return s.objectives[s.s
 // HasLoss reports whether the loss of example i is defined, which it is not for an unseen label.
 func (s *EvalSet) HasLoss(i int) bool { return s.examples[i].Unseen == nil }
 
-// Score takes one prediction per example and returns the metrics and the score that selects the
-// best state. In a multi-task job, metric names are prefixed with the task, as in "rte.accuracy",
-// and the score is the mean over tasks.
-func (s *EvalSet) Score(texts []string) (all dataset.Metrics, score float64, err error) {
+// Score takes one prediction per example and returns the tally of the metrics and the score that
+// selects the best state. In a multi-task job, metric names are prefixed with the task, as in
+// "rte.accuracy", and the score is the mean over tasks.
+func (s *EvalSet) Score(texts []string) (all dataset.Tally, score float64, err error) {
 	for i, split := range s.Splits {
 		n := len(split.Eval)
-		metrics, err := s.objectives[i].Score(split, texts[:n])
+		tally, err := s.objectives[i].Tally(split, texts[:n])
 		if err != nil {
 			return nil, 0, err
 		}
 		texts = texts[n:]
-		all = append(all, s.qualify(split, metrics)...)
-		score += s.job.Spec.selectionScore(metrics)
+		score += s.job.Spec.selectionScore(tally.Metrics())
+		if len(s.Splits) > 1 {
+			tally = tally.OfTask(split.Task)
+		}
+		all = append(all, tally...)
 	}
 	return all, score / float64(len(s.Splits)), nil
-}
-
-// reportedClasses bounds the size of a report, which is stored in the log.
-const reportedClasses = 100
-
-// Report returns the dataset.Report of predictions that Score accepts, as JSON. It returns nil for
-// a multi-task job.
-func (s *EvalSet) Report(texts []string) []byte {
-	if len(s.Splits) != 1 {
-		return nil
-	}
-	r := s.Splits[0].Report(texts)
-	r.Classes = r.Classes[:min(len(r.Classes), reportedClasses)]
-	return mustMarshal(r)
 }
 
 // baseline returns the best trivial baseline of each task, with its metrics named as in Score. It

@@ -93,7 +93,7 @@ func (j *Job) Score(s Scoring) (*Scores, error) {
 	}
 
 	scores.Loss /= float64(max(tokens, 1))
-	metrics, score, err := set.Score(texts)
+	tally, score, err := set.Score(texts)
 	if err != nil {
 		return nil, err
 	}
@@ -102,12 +102,16 @@ func (j *Job) Score(s Scoring) (*Scores, error) {
 	if j.Spec.MetricForBest == MetricLoss {
 		scores.Score = LossScore(scores.Loss)
 	}
-	scores.Metrics, err = json.Marshal(metrics)
+	scores.Metrics, err = json.Marshal(tally.Metrics())
 	if err != nil || s.Set == UntunedSet || s.Set == UntunedSampleSet {
 		return scores, err
 	}
 
-	scores.Report = set.Report(texts)
+	analysis := set.analyze(texts)
+	if set == j.Eval { // A sample only nominates a state, which is then scored on all rows.
+		analysis.Tally = tally
+	}
+	scores.Report = analysis.encode()
 	if s.Params != nil {
 		probe, errProbe := j.Adapter.Probe(s.Params)
 		scores.Probe, err = json.Marshal(probe)

@@ -19,11 +19,12 @@ import (
 	"github.com/dptune/dpt/internal/fsutil"
 )
 
-// EvalProto converts an evaluation to its gRPC representation.
+// EvalProto converts an evaluation to its gRPC representation. That omits the tally, which would
+// multiply the size of every status.
 func EvalProto(e EvalLine) *coordpb.JobEvaluation {
 	return &coordpb.JobEvaluation{
 		Step: int64(e.Step), Split: e.Split, Examples: e.Examples, Loss: e.Loss, Score: e.Score,
-		Metrics: e.Metrics, Seconds: e.Seconds, Probe: e.Probe, Report: e.Report, Sampled: e.Sampled,
+		Metrics: e.Metrics, Seconds: e.Seconds, Probe: e.Probe, Report: job.WithoutTally(e.Report), Sampled: e.Sampled,
 	}
 }
 

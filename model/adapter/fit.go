@@ -2,6 +2,7 @@ package adapter
 
 import (
 	"math"
+	"slices"
 
 	"github.com/dptune/dpt/internal/kernels"
 	"github.com/dptune/dpt/model/internal/linalg"
@@ -54,7 +55,7 @@ const (
 	// MaxFolds is the usual value of FitConfig.Folds.
 	MaxFolds = 5
 	// MaxFitPasses bounds the calls that Fit makes to its Summer.
-	MaxFitPasses = 3 + (MaxFolds*(maxSearch+1)+1)*(maxCalls+1)
+	MaxFitPasses = 3 + maxConfusionPasses + (MaxFolds*(maxSearch+1)+1)*(maxCalls+1)
 )
 
 // noFold holds out no examples.
@@ -102,7 +103,7 @@ func (c *HeadConfig) FitTo(params []float32, sum Summer) (FitResult, error) {
 	}
 
 	res := FitResult{C: best.c, Temperature: best.temperature}
-	w := best.models[0]
+	w := slices.Clone(best.models[0])
 	head := c.View(params)
 	res.Converged, err = f.solve(w, best.c, noFold, finalTolerance)
 	if err != nil {
@@ -137,11 +138,16 @@ func (c *HeadConfig) FitTo(params []float32, sum Summer) (FitResult, error) {
 		scores := best.counts.scores(thresholds, c.MultiLabel)
 		scores.Examples = best.examples
 		scores.Loss = best.loss
+		if c.MultiLabel {
+			scores.Classes = best.counts.classes(thresholds)
+		} else {
+			scores.Confusions, err = f.confusions(best.models)
+		}
 		res.HeldOut = &scores
 	}
 
 	res.Passes = f.passes
-	return res, nil
+	return res, err
 }
 
 // intercept is the constant feature. Its size makes the penalty on the bias negligible, but keeps

@@ -13,6 +13,9 @@ type FitScores struct {
 	Loss     float64 `json:"loss"`     // Loss is the mean weighted loss, in nats.
 	MicroF1  float64 `json:"f1_micro"` // MicroF1 is the accuracy of a single-label head.
 	MacroF1  float64 `json:"f1_macro"`
+
+	Classes    []FitClass     `json:"classes,omitempty"`    // Only a multi-label head has Classes.
+	Confusions []FitConfusion `json:"confusions,omitempty"` // Only a single-label head has Confusions.
 }
 
 // candidate is the result of cross-validating one value of C.

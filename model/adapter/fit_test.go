@@ -135,3 +135,34 @@ func TestFitChoosesThresholds(t *testing.T) {
 	}
 	assert.InDelta(t, (100+200*0.3/1.3)/2, res.HeldOut.MacroF1, 3)
 }
+
+// The classes outnumber the features, so the confusions take several sums.
+func TestFitCountsItsConfusions(t *testing.T) {
+	batches := fitBatches(40, func(r *rand.Rand) ([]float32, []int32) {
+		class := r.IntN(5)
+		return []float32{float32(class) + float32(r.NormFloat64()/2)}, []int32{int32(class)}
+	})
+	c := HeadConfig{Classes: 5, Dim: 1}
+	_, res := fit(t, c, batches)
+
+	var want, got [5]int
+	for _, b := range batches {
+		for _, target := range b.Targets {
+			want[target[0]]++
+		}
+	}
+	right := 0
+	for _, one := range res.HeldOut.Confusions {
+		got[one.Actual] += one.Count
+		if one.Actual == one.Predicted {
+			right += one.Count
+		}
+	}
+	assert.Equal(t, want, got)
+	assert.InDelta(t, res.HeldOut.MicroF1, float64(right)/4, 1e-9)
+
+	c.Fit = &FitConfig{Examples: 400}
+	assert.True(t, res.HeldOut.Fits(&c))
+	res.HeldOut.Confusions[0].Predicted = 5
+	assert.False(t, res.HeldOut.Fits(&c))
+}

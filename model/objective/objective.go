@@ -57,10 +57,10 @@ type Objective interface {
 
 	// Limits describes the valid outputs of evaluation.
 	Limits() Limits
-	// Decode converts a valid output of evaluation to a prediction for Score.
+	// Decode converts a valid output of evaluation to a prediction for Tally.
 	Decode(output []int32) string
-	// Score computes the metrics of one prediction per example of split.Eval.
-	Score(split *dataset.Split, predictions []string) (dataset.Metrics, error)
+	// Tally counts the metrics of one prediction per example of split.Eval.
+	Tally(split *dataset.Split, predictions []string) (dataset.Tally, error)
 }
 
 // New returns an objective. The task may be zero if kind is Generate.
@@ -141,11 +141,11 @@ func (c Encoder) Output(text string, limit int) Tokens {
 	return output
 }
 
-// Score computes a split's metrics. It treats the special tokens of the references as Decode treats
+// Tally counts a split's metrics. It treats the special tokens of the references as Decode treats
 // those of the predictions.
-func (c Encoder) Score(split *dataset.Split, predictions []string) (dataset.Metrics, error) {
+func (c Encoder) Tally(split *dataset.Split, predictions []string) (dataset.Tally, error) {
 	asDecoded := func(reference string) string { return tokenizer.Reference(c.Tokenizer, reference) }
-	return split.MapReferences(asDecoded).Score(predictions)
+	return split.MapReferences(asDecoded).Tally(predictions)
 }
 
 func (c Encoder) tokens(text string, ids, removed []int32) Tokens {

@@ -407,6 +407,7 @@ type Evaluation struct {
 	AtLimit   int             // number of outputs that were cut at the maximum target length
 	Loss      float64         // mean cross-entropy per target token, in nats
 	Metrics   dataset.Metrics // in percent; empty if the split is unlabeled
+	Tally     dataset.Tally   // what each example adds to the metrics, which gives their intervals
 }
 
 // Evaluate computes the task's metrics on a split. Its predictions equal those of Predict and, with
@@ -471,7 +472,8 @@ func (p *Pipeline) Evaluate(ctx context.Context, split *dataset.Split) (e Evalua
 	p.warnTruncated(e.Truncated, e.AtLimit, len(split.Eval), p.pre.MaxSource)
 	e.Loss /= float64(max(tokens, 1))
 	if split.Labeled {
-		e.Metrics, err = o.Score(split, e.Outputs)
+		e.Tally, err = o.Tally(split, e.Outputs)
+		e.Metrics = e.Tally.Metrics()
 	}
 	return e, err
 }

@@ -132,6 +132,6 @@ func (s fitStep) record(r *coordpb.Report, e *fsmpb.StepCommitted) {
 	data, _ := json.Marshal(metrics) // The values are finite.
 	e.Evaluation = fsm.Evaluation{
 		Step: ids.Step(e.Step), Split: job.CrossValidation, Metrics: data, Score: score,
-		Loss: fit.HeldOut.Loss, Examples: int64(fit.HeldOut.Examples),
+		Loss: fit.HeldOut.Loss, Examples: int64(fit.HeldOut.Examples), Report: s.job.AnalyzeFit(*fit.HeldOut),
 	}.Proto()
 }

@@ -47,7 +47,7 @@ func parseFit(data []byte) (fit adapter.FitResult, err error) {
 		return fit, nil
 	}
 
-	const maxBytes = 1024
+	const maxBytes = 32 << 20 // The confusions of thousands of classes take megabytes.
 	if len(data) > maxBytes || json.Unmarshal(data, &fit) != nil {
 		return fit, errors.New("a malformed result of the fit")
 	}

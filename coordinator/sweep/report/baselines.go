@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"encoding/json"
 	"maps"
-	"math"
 	"slices"
 
 	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/coordinator/sweep"
 	"github.com/dptune/dpt/dataset"
 )
 
@@ -18,17 +18,14 @@ type baseline struct {
 }
 
 type baselineScore struct {
-	value    float64
+	metrics  dataset.Metrics
 	examples int
 }
 
 // score returns the score in a column, or NaN if no run has measured it.
-func (b baseline) score(col column) float64 {
-	if s, found := b.scores[col]; found {
-		return s.value
-	}
-	return math.NaN()
-}
+func (b baseline) score(col column) float64 { return b.scoreIn(col.leading()) }
+
+func (b baseline) scoreIn(m measure) float64 { return score(b.scores[m.col].metrics, m.name) }
 
 // add records an evaluation, which may be nil, unless the column has a stronger one.
 func (b baseline) add(col column, e *outputs.EvalLine) {
@@ -42,12 +39,12 @@ func (b baseline) add(col column, e *outputs.EvalLine) {
 }
 
 func scoreOf(e *outputs.EvalLine) baselineScore {
-	return baselineScore{value: score(metricsOf(*e)), examples: int(e.Examples)}
+	return baselineScore{metrics: metricsOf(*e), examples: int(e.Examples)}
 }
 
 // compare prefers the score on more examples, and then the higher one.
 func (s baselineScore) compare(other baselineScore) int {
-	return cmp.Or(s.examples-other.examples, cmp.Compare(s.value, other.value))
+	return cmp.Or(s.examples-other.examples, cmp.Compare(score(s.metrics, ""), score(other.metrics, "")))
 }
 
 func newBaseline(name string) baseline {
@@ -75,6 +72,9 @@ func (b *baselines) add(c *cell) {
 		if json.Unmarshal(r.Majority, &majority) == nil { // It is absent otherwise.
 			b.addTrivial(c.column, majority)
 		}
+		if r.trivial.Metrics != nil {
+			b.addTrivial(c.column, r.trivial)
+		}
 
 		b.untuned.add(c.column, r.untuned)
 
@@ -89,7 +89,9 @@ func (b *baselines) add(c *cell) {
 }
 
 func (b *baselines) addTrivial(col column, trivial dataset.Baseline) {
-	b.trivial.scores[col] = baselineScore{value: score(trivial.Metrics), examples: col.examples}
+	if len(trivial.Metrics) >= len(b.trivial.scores[col].metrics) { // A run may have been given more metrics.
+		b.trivial.scores[col] = baselineScore{metrics: trivial.Metrics, examples: col.examples}
+	}
 	if !slices.Contains(b.trivialNames, trivial.Name) {
 		b.trivialNames = append(b.trivialNames, trivial.Name)
 		b.trivial.name += ", " + trivial.Name
@@ -147,7 +149,7 @@ func (c *cell) fitted() *cell {
 			if e.Step != 1 || !run.fitsHeadFirst() {
 				continue
 			}
-			fitted.runs = append(fitted.runs, run.scoredBy(metricsOf(e)))
+			fitted.runs = append(fitted.runs, run.scoredBy(sweep.Scores{Metrics: metricsOf(e)}))
 			if e.Sampled {
 				fitted.sample = int(e.Examples)
 			}

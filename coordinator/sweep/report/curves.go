@@ -88,9 +88,9 @@ func (r *finishedRun) hasSampledEvaluations() bool {
 func (r *finishedRun) scoreAt(e outputs.EvalLine) float64 {
 	metrics := metricsOf(e)
 	if e.Sampled || !r.hasSampledEvaluations() {
-		return score(metrics)
+		return score(metrics, r.lead)
 	}
-	if selection, _ := r.Spec.ScoreOf(metrics); e.Sample != nil && selection.Name == metricName(metrics) {
+	if selection, _ := r.Spec.ScoreOf(metrics); e.Sample != nil && selection.Name == metricName(metrics, r.lead) {
 		return e.Sample.Score
 	}
 	return math.NaN()

@@ -5,7 +5,8 @@ import (
 	_ "embed"
 	"fmt"
 	"html/template"
-	"strconv"
+	"regexp"
+	"slices"
 	"strings"
 	"text/tabwriter"
 
@@ -27,6 +28,7 @@ type section struct {
 	Notes   []string // Notes follow the table.
 	Figures []drawn
 	Long    bool // Long sections appear only in HTML.
+	Folded  bool // Folded sections are closed in HTML until the reader opens them.
 	printed bool // printed tables also appear in the terminal.
 }
 
@@ -40,7 +42,6 @@ type drawn struct {
 type Table struct {
 	Head   []string
 	Texts  int // Texts is the number of text columns.
-	Scores int // Scores is the first column whose best value is highlighted, or 0.
 	Groups []group
 }
 
@@ -53,29 +54,24 @@ type group struct {
 // Numeric reports whether a column is numeric.
 func (t *Table) Numeric(column int) bool { return column >= t.Texts }
 
-// Best reports whether a cell of a group is the best score in its column.
-func (t *Table) Best(g group, column int, cell string) bool {
-	if t.Scores == 0 || column < t.Scores || len(g.Rows) < 2 {
-		return false
-	}
-	score, err := leadingNumber(cell)
-	if err != nil {
-		return false
-	}
-
-	for _, r := range g.Rows {
-		other, err := leadingNumber(r[column])
-		if err == nil && other > score {
-			return false
-		}
-	}
-	return true
+// Wins reports whether a cell has the score of a winner.
+func (t *Table) Wins(column int, cell string) bool {
+	return t.Numeric(column) && strings.HasSuffix(cell, winnerMark)
 }
 
-// leadingNumber is the number at the beginning of a cell: some have a remark after it.
-func leadingNumber(cell string) (float64, error) {
-	number, _, _ := strings.Cut(cell, " ")
-	return strconv.ParseFloat(number, 64)
+// Parts divides a score where a narrow page may break its line.
+func (t *Table) Parts(cell string) []string { return scorePart.FindAllString(cell, -1) }
+
+var scorePart = regexp.MustCompile(`[[(]?[^[(]+`)
+
+// deleteColumns removes the columns in [from, to).
+func (t *Table) deleteColumns(from, to int) {
+	t.Head = slices.Delete(t.Head, from, to)
+	for _, g := range t.Groups {
+		for i, r := range g.Rows {
+			g.Rows[i] = slices.Delete(r, from, to)
+		}
+	}
 }
 
 // text returns the table for a terminal. The name of each group heads its first column.
@@ -140,6 +136,7 @@ var latexText = strings.NewReplacer(
 	"^", `\textasciicircum{}`, "~", `\textasciitilde{}`, "<", `\textless{}`, ">", `\textgreater{}`, "|", `\textbar{}`,
 	"[", "{[}", "]", "{]}", "*", "{*}", "--", "-{}-{}", "`", `\textasciigrave{}`, `"`, `\texttt{"}`,
 	"\n", " ", "\r", " ", "±", `$\pm$`, untrainedMark, `$^\dagger$`, absent, "--", "…", `\dots{}`,
+	choseMark, `$^\ddagger$`, winnerMark, `$^\star$`,
 ).Replace
 
 // latex is the table as a tabular environment, for \input.
@@ -147,7 +144,8 @@ func (t *Table) latex() []byte {
 	var b bytes.Buffer
 	line := func(cells []string) { fmt.Fprintf(&b, "%s \\\\\n", strings.Join(escapeAll(cells, latexText), " & ")) }
 
-	b.WriteString("% This table needs \\usepackage{booktabs}. A dagger marks the score of an untrained adapter.\n")
+	b.WriteString("% This table needs \\usepackage{booktabs}. A dagger marks the score of an untrained adapter,\n" +
+		"% a double dagger rows that also chose the states, and a star a winner. Brackets hold 95% intervals.\n")
 	fmt.Fprintf(&b, "\\begin{tabular}{%s%s}\n", strings.Repeat("l", t.Texts), strings.Repeat("r", len(t.Head)-t.Texts))
 	b.WriteString("\\toprule\n")
 	line(t.Head)

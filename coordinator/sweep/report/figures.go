@@ -84,7 +84,7 @@ func pointOf(r *row, x float64, columns []column) point {
 	for _, col := range columns {
 		means = append(means, r.mean(col))
 		for _, run := range cmp.Or(r.cells[col], &cell{}).runs {
-			bySeed[run.Spec.Seed] = append(bySeed[run.Spec.Seed], score(run.Metrics))
+			bySeed[run.Spec.Seed] = append(bySeed[run.Spec.Seed], score(run.Metrics, col.lead))
 		}
 	}
 

@@ -39,7 +39,10 @@ func Write(w io.Writer, out string, dirs ...string) error {
 	}
 
 	text := d.Intro + "\n\n"
-	for _, s := range d.Sections {
+	for i, s := range d.Sections {
+		if s.printed && i > 0 {
+			text += s.Title + ":\n"
+		}
 		if s.printed {
 			text += s.Table.text() + "\n"
 		}
@@ -59,7 +62,7 @@ func Write(w io.Writer, out string, dirs ...string) error {
 type Comparison struct {
 	Intro string
 	Note  string // Note explains the scores.
-	// Notes names the runs that have failed or stayed untrained.
+	// Notes says which differences are real, and names the runs that have failed or stayed untrained.
 	Notes []string
 	// Scores is the table that Write prints. It is nil until a run has finished.
 	Scores *Table
@@ -115,16 +118,20 @@ func newDocument(found collection, g *grid) *document {
 		d.Intro += " The tasks of a row differ in " + strings.Join(names, ", ") + "; report.html has the values."
 	}
 
+	table, notes := g.scoresTable(g.mainColumns())
+	if len(found.runs) > 0 {
+		notes = append(notes, g.scoreNotes()...)
+	}
 	scores := section{
-		Title: "Scores", Table: g.scoresTable(), Notes: found.notes(), printed: true,
-		Text: "Each task's first metric at the best evaluation, in percent, as the mean ± the sample standard " +
-			"deviation over seeds. The scored examples are " + g.examples() + ".",
+		Title: "Scores", Table: table, Notes: append(notes, found.notes()...), printed: true,
+		Text: "The metric that chose each run's state, or else the task's first, in percent. The scored examples " +
+			"are " + g.examples() + ".",
 	}
 	if len(g.test.columns) > 0 {
 		scores.Text += " Test scores are those of the same states, on rows that chose nothing: " +
 			g.test.examples() + "."
 	}
-	d.Sections = append(d.Sections, scores)
+	d.Sections = append([]section{scores}, g.otherMetrics()...)
 
 	differing, shared := g.settingsTables()
 	if len(differing.Head) > 1 {
@@ -134,8 +141,8 @@ func newDocument(found collection, g *grid) *document {
 		})
 	}
 	d.Sections = append(d.Sections,
-		section{Title: "Shared settings", Table: shared},
-		section{Title: "All runs", Table: runsTable(found.runs), Long: true})
+		section{Title: "All runs", Table: runsTable(found.runs), Long: true},
+		section{Title: "Shared settings", Table: shared, Folded: true})
 	return d
 }
 

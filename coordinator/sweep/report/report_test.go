@@ -85,7 +85,7 @@ func TestOnlySeedsAreAveraged(t *testing.T) {
 			f.Spec.PromptLayers = "all"
 		},
 		"| DPT, optimizer = muon | muon |": func(f file) { f.Settings.Optimizer = "muon" },
-		", val new |":                      func(f file) { f.EvalRowsDigest = "new" },
+		", val new (200 rows) |":           func(f file) { f.EvalRowsDigest = "new" },
 		", sample of 200 |":                func(f file) { f.Spec.MaxEvalSamples = 200 },
 		"| **t5-small (":                   func(f file) { f.Spec.ModelDigest = "edited" },
 		"| DPT, run = ":                    func(f file) { f.Spec.Seed = 1 },
@@ -223,7 +223,7 @@ func TestWriteDrawsWhatTheRunsVary(t *testing.T) {
 	assert.FileExists(t, filepath.Join(dir, "figure-bottleneck-t5_small.png"))
 	assert.FileExists(t, filepath.Join(dir, "figure-rank-t5_small.svg"))
 	assert.Contains(t, string(testutil.ReadFile(t, dir, "tables.csv")), ",rte,accuracy,1,61,,61,61,52,55,100,")
-	assert.Contains(t, string(testutil.ReadFile(t, dir, "report.html")), `these">62.00</b>`)
+	assert.Contains(t, string(testutil.ReadFile(t, dir, "report.html")), `<td class="n"><span>62.00</span>`)
 }
 
 func TestWriteWithoutRuns(t *testing.T) {

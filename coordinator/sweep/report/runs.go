@@ -1,16 +1,17 @@
 package report
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"path/filepath"
-	"slices"
-	"strings"
+	"sync"
 
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/coordinator/run"
 	"github.com/dptune/dpt/coordinator/sweep"
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/bootstrap"
 	"github.com/dptune/dpt/model/adapter"
 )
 
@@ -20,7 +21,14 @@ type finishedRun struct {
 	Metrics dataset.Metrics `json:"metrics"` // Metrics are those of the saved adapter.
 	*run.Run
 	Evaluations []outputs.EvalLine `json:"evaluations"`
-	Test        *sweep.TestScores  `json:"test,omitempty"`
+	Test        *sweep.Scores      `json:"test,omitempty"`
+
+	// lead names the metric that a table shows first. It is empty for each task's first metric.
+	lead string
+	// estimates returns the metrics with their errors. It is nil if the run has kept no tally.
+	estimates func() map[string]bootstrap.Estimate
+	unseen    int              // unseen counts the scored examples with a label that training lacks.
+	trivial   dataset.Baseline // trivial is set if the scores were added after training.
 
 	dir     string
 	untuned *outputs.EvalLine // untuned may be nil, or come from another run.
@@ -37,9 +45,15 @@ func (r *finishedRun) fitsHeadFirst() bool {
 }
 
 // scoredBy returns a copy of the run with other scores.
-func (r *finishedRun) scoredBy(metrics dataset.Metrics) *finishedRun {
+func (r *finishedRun) scoredBy(s sweep.Scores) *finishedRun {
 	other := *r
-	other.Metrics = metrics
+	other.Metrics = s.Metrics
+	other.unseen = s.Unseen
+	other.trivial = s.Trivial
+	other.estimates = nil
+	if s.Tally != nil {
+		other.estimates = sync.OnceValue(s.Tally.Estimates)
+	}
 	return &other
 }
 
@@ -50,6 +64,10 @@ func (r *finishedRun) withoutRows() *finishedRun {
 	other.Notices = nil
 	if e := r.UntunedEvaluation; e != nil {
 		other.UntunedEvaluation = new(withoutSamples(*e))
+	}
+	if r.Test != nil {
+		other.Test = new(*r.Test)
+		other.Test.Tally = nil
 	}
 	other.Evaluations = nil
 	for _, e := range r.Evaluations {
@@ -73,44 +91,6 @@ func withoutSamples(e outputs.EvalLine) outputs.EvalLine {
 func metricsOf(e outputs.EvalLine) (metrics dataset.Metrics) {
 	_ = json.Unmarshal(e.Metrics, &metrics)
 	return metrics
-}
-
-// score returns the task's first metric, as in the paper's Table 1. For a mixture, it is the mean of
-// that over the tasks.
-func score(metrics dataset.Metrics) float64 {
-	var values samples
-	for _, m := range firstMetrics(metrics) {
-		values = append(values, m.Value)
-	}
-	return values.mean()
-}
-
-// metricName names what score returns.
-func metricName(metrics dataset.Metrics) string {
-	firsts := firstMetrics(metrics)
-	var names []string
-	for _, m := range firsts {
-		if !slices.Contains(names, m.Name) {
-			names = append(names, m.Name)
-		}
-	}
-	if len(firsts) > 1 {
-		return "mean " + strings.Join(names, "/")
-	}
-	return strings.Join(names, "")
-}
-
-// firstMetrics returns the first metric of each task, without the task's name.
-func firstMetrics(metrics dataset.Metrics) (firsts dataset.Metrics) {
-	seen := map[string]bool{}
-	for _, m := range metrics {
-		task := m.Name[:strings.LastIndexByte(m.Name, '.')+1]
-		if !seen[task] {
-			seen[task] = true
-			firsts = append(firsts, dataset.Metric{Name: m.Name[len(task):], Value: m.Value})
-		}
-	}
-	return firsts
 }
 
 // collection holds the runs in some directories.
@@ -145,6 +125,7 @@ func collect(dirs ...string) (collection, error) {
 	for _, r := range c.runs {
 		r.untuned = c.untunedOf(r.Run)
 	}
+	agreeOnLeads(c.runs)
 	return c, nil
 }
 
@@ -192,20 +173,23 @@ func (c *collection) add(dir string, file *run.Run) error {
 	}
 
 	r := &finishedRun{Key: filepath.Base(dir), Run: file, Evaluations: evaluations, dir: dir}
-	r.Test, err = sweep.ReadTestScores(dir, file)
+	r.Test, err = sweep.TestScores.Read(dir, file)
 	if err != nil {
 		return err
 	}
-	for _, e := range evaluations {
-		if int64(e.Step) != file.AdapterStep {
-			continue
-		}
-		if err := json.Unmarshal(e.Metrics, &r.Metrics); err != nil {
-			return fmt.Errorf("%s: metrics of step %d: %w", dir, e.Step, err)
-		}
+	scores, err := sweep.RecordedScores(file, evaluations)
+	if err != nil {
+		return fmt.Errorf("%s: %w", dir, err)
 	}
-	if len(r.Metrics) > 0 {
-		c.runs = append(c.runs, r)
+	if len(scores.Metrics) == 0 {
+		return nil
 	}
+	r.lead = choosingMetric(file.Spec, scores.Metrics)
+
+	added, err := sweep.ValidationScores.Read(dir, file)
+	if err != nil {
+		return err
+	}
+	c.runs = append(c.runs, r.scoredBy(*cmp.Or(added, &scores)))
 	return nil
 }

@@ -23,7 +23,8 @@ type samples []float64
 // column identifies the rows and the metric of a score. Only scores of one column are comparable.
 type column struct {
 	scoredRows
-	metric string
+	metric string // metric describes lead.
+	lead   string // See finishedRun.lead.
 	// chosenOn is zero, unless these are test rows. It then holds the rows that chose the runs' states.
 	chosenOn scoredRows
 }
@@ -71,16 +72,22 @@ func (c *cell) untrained() (n int) {
 
 func (c *cell) spec() job.Spec { return c.runs[0].Spec }
 
-// scores returns the scores of c, which may be nil.
-func (c *cell) scores() (s samples) {
-	if c == nil {
-		return nil
-	}
-	for _, r := range c.runs {
-		s = append(s, score(r.Metrics))
+// runsWith returns the runs of c, which may be nil, that have a metric.
+func (c *cell) runsWith(metric string) []*finishedRun {
+	lacksMetric := func(r *finishedRun) bool { return selected(r.Metrics, metric) == nil }
+	return slices.DeleteFunc(slices.Clone(cmp.Or(c, &cell{}).runs), lacksMetric)
+}
+
+// scoresIn returns the scores of c, which may be nil, in a metric.
+func (c *cell) scoresIn(metric string) (s samples) {
+	for _, r := range c.runsWith(metric) {
+		s = append(s, score(r.Metrics, metric))
 	}
 	return s
 }
+
+// scores returns the scores of c, which may be nil, in its column's leading metric.
+func (c *cell) scores() samples { return c.scoresIn(cmp.Or(c, &cell{}).column.lead) }
 
 // method returns the title of the cell's method, as in "Per-layer DPT + fitted head".
 func (c *cell) method() string {
@@ -191,8 +198,8 @@ func (g *grid) addTests(model *backbone, r *row, validated *cell) {
 		}
 
 		col := column{
-			scoredRows: scoredRows{digest: test.RowsDigest, examples: test.Examples},
-			metric:     validated.column.metric, chosenOn: validated.column.scoredRows,
+			scoredRows: scoredRows{digest: test.RowsDigest, examples: test.Examples, isSample: test.Sampled},
+			metric:     validated.column.metric, lead: validated.column.lead, chosenOn: validated.column.scoredRows,
 		}
 		if !slices.Contains(g.columns, col) {
 			g.columns = append(g.columns, col)
@@ -201,7 +208,7 @@ func (g *grid) addTests(model *backbone, r *row, validated *cell) {
 			r.cells[col] = &cell{column: col, settings: validated.settings}
 			g.cells = append(g.cells, r.cells[col])
 		}
-		r.cells[col].runs = append(r.cells[col].runs, run.scoredBy(test.Metrics))
+		r.cells[col].runs = append(r.cells[col].runs, run.scoredBy(*test))
 		model.baselines.addTrivial(col, test.Trivial)
 	}
 }
@@ -217,7 +224,7 @@ func (g *grid) splits() []*grid {
 // add puts a run in its cell.
 func (g *grid) add(r *finishedRun, s settings) {
 	spec := r.Spec
-	col := column{scoredRows: scoredRowsOf(r.Run), metric: metricName(r.Metrics)}
+	col := column{scoredRows: scoredRowsOf(r.Run), metric: metricName(r.Metrics, r.lead), lead: r.lead}
 	if !slices.Contains(g.columns, col) {
 		g.columns = append(g.columns, col)
 	}
@@ -366,16 +373,9 @@ func compareRows(a, b *row) int {
 	return order
 }
 
-// average returns the mean of a value over all columns. It is NaN if any value is. See hasAverage.
-func (g *grid) average(value func(column) float64) float64 {
-	var values samples
-	for _, col := range g.columns {
-		values = append(values, value(col))
-	}
-	return values.mean()
-}
+func (r *row) mean(col column) float64 { return r.meanIn(col.leading()) }
 
-func (r *row) mean(col column) float64 { return r.cells[col].scores().mean() }
+func (r *row) meanIn(m measure) float64 { return r.cells[m.col].scoresIn(m.name).mean() }
 
 // mean is the average; NaN without samples.
 func (s samples) mean() float64 {

@@ -56,7 +56,7 @@ func TestTestScoresStandBesideTheValidationScores(t *testing.T) {
 		writeRun(t, dir, seed, 60, unchanged)
 	}
 	changeRuns(t, dir, func(f sweep.Found) {
-		scores := sweep.TestScores{
+		scores := sweep.Scores{
 			StateDigest: f.Run.StateDigest, AdapterStep: f.Run.AdapterStep, RowsDigest: "test", Examples: 500,
 			Metrics: dataset.Metrics{{Name: "accuracy", Value: 70 + 10*float64(f.Run.Spec.Seed)}},
 			Trivial: dataset.Baseline{
@@ -66,7 +66,7 @@ func TestTestScoresStandBesideTheValidationScores(t *testing.T) {
 		if f.Run.Spec.Seed == 2 {
 			scores.StateDigest = "before the run was extended"
 		}
-		require.NoError(t, scores.Write(f.Dir))
+		require.NoError(t, sweep.TestScores.Write(f.Dir, &scores))
 	})
 
 	text := markdownOf(t, dir)

@@ -27,7 +27,7 @@ func (g *grid) heading(col column) string {
 	switch {
 	case spec.Task == dataset.Custom || slices.ContainsFunc(g.cellsOf(col), isOtherTask):
 		text = col.metric
-	case err == nil && task.Embedded() && spec.Task != dataset.Pairs:
+	case err == nil && task.Embedded() && spec.Task != dataset.Pairs && col.lead == "":
 		text = task.Heading()
 	}
 
@@ -68,97 +68,6 @@ func (g *grid) splitName() string {
 		return "training"
 	}
 	return "validation"
-}
-
-// scoresTable combines the paper's Tables 1 and 3, below the baselines of each model.
-func (g *grid) scoresTable() *Table {
-	t := &Table{Head: []string{"Method", "Parameters", "Seeds"}, Texts: 1, Scores: 3}
-	splits := g.splits()
-	for _, split := range splits {
-		prefix := ""
-		if len(splits) > 1 {
-			prefix = split.splitName() + " "
-		}
-		for _, col := range split.columns {
-			t.Head = append(t.Head, prefix+split.heading(col))
-		}
-		t.Head = split.withAverage(t.Head, prefix+"Avg.")
-	}
-
-	for _, model := range g.models {
-		section := group{Name: model.name}
-		for _, b := range model.baselines.list() {
-			line := []string{b.name, "", ""}
-			for _, split := range splits {
-				line = append(line, split.baselineScores(b)...)
-			}
-			section.Rows = append(section.Rows, line)
-		}
-		for _, r := range model.allRows() {
-			line := []string{r.label(), countText(r.spec().Parameters), strconv.Itoa(r.seeds())}
-			if r.headAlone {
-				line[1] = ""
-			}
-			for _, split := range splits {
-				line = append(line, split.rowScores(r)...)
-			}
-			section.Rows = append(section.Rows, line)
-		}
-		t.Groups = append(t.Groups, section)
-	}
-	return t
-}
-
-func (g *grid) withAverage(line []string, average string) []string {
-	if !g.hasAverage() {
-		return line
-	}
-	return append(line, average)
-}
-
-func (g *grid) baselineScores(b baseline) (line []string) {
-	for _, col := range g.columns {
-		text := percent(b.score(col))
-		if examples := b.scores[col].examples; 0 < examples && examples < col.examples {
-			text += fmt.Sprintf(" (sample of %d)", examples)
-		}
-		line = append(line, text)
-	}
-	return g.withAverage(line, percent(g.average(b.score)))
-}
-
-func (r *row) seeds() (most int) {
-	for _, c := range r.cells {
-		most = max(most, len(c.runs))
-	}
-	return most
-}
-
-// untrainedMark follows a score to which an untrained adapter has contributed.
-const untrainedMark = "†"
-
-func (g *grid) rowScores(r *row) (line []string) {
-	average := percent(g.average(r.mean))
-	for _, col := range g.columns {
-		c := r.cells[col]
-		scores := c.scores()
-		text := percent(scores.mean())
-		if len(scores) > 1 {
-			text += " ± " + percent(scores.deviation())
-		}
-		if 0 < len(scores) && len(scores) < r.seeds() {
-			text += " (" + format.Count(len(scores), "seed") + ")"
-		}
-		if c != nil && 0 < c.sample && c.sample < col.examples {
-			text += fmt.Sprintf(" (sample of %d)", c.sample)
-		}
-		if c.untrained() > 0 {
-			text += " " + untrainedMark
-			average = percent(g.average(r.mean)) + " " + untrainedMark
-		}
-		line = append(line, text)
-	}
-	return g.withAverage(line, average)
 }
 
 // settingsTables lists every setting. differing has those in which two rows differ, with one line per
@@ -242,10 +151,10 @@ func runsTable(runs []*finishedRun) *Table {
 		if r.isUntrained() {
 			best += " " + untrainedMark
 		}
-		test := cmp.Or(r.Test, &sweep.TestScores{})
+		test := cmp.Or(r.Test, &sweep.Scores{})
 		rows = append(rows, []string{
-			r.Key, metricName(r.Metrics), percent(score(r.Metrics)), percent(score(test.Metrics)), best,
-			fmt.Sprint(r.Step), fmt.Sprintf("%.1f s", r.Seconds),
+			r.Key, metricName(r.Metrics, r.lead), percent(score(r.Metrics, r.lead)),
+			percent(score(test.Metrics, r.lead)), best, fmt.Sprint(r.Step), fmt.Sprintf("%.1f s", r.Seconds),
 		})
 	}
 	t.Groups = []group{{Rows: rows}}
@@ -259,6 +168,8 @@ func (g *grid) records() [][]string {
 		"model", "row", "task", "metric", "seeds", "mean", "standard_deviation", "min", "max",
 		"trivial_baseline", "untuned", "untuned_examples", "initial_adapter", "fitted_head", "untrained_seeds",
 		"test_seeds", "test_mean", "test_standard_deviation",
+		"rows", "interval_low", "interval_high", "winner",
+		"test_rows", "test_interval_low", "test_interval_high", "test_winner",
 	}, names...)}
 
 	for _, model := range g.models {
@@ -270,7 +181,8 @@ func (g *grid) records() [][]string {
 				if len(s) == 0 {
 					continue
 				}
-				for _, test := range g.testScores(r, col) {
+				for _, testCol := range g.testColumns(r, col) {
+					test := r.cells[testCol].scores()
 					record := []string{
 						model.name, r.label(), c.spec().Task, col.metric, strconv.Itoa(len(s)),
 						exact(s.mean()), exact(s.deviation()), exact(slices.Min(s)), exact(slices.Max(s)),
@@ -280,6 +192,7 @@ func (g *grid) records() [][]string {
 						exact(c.fitted().scores().mean()), strconv.Itoa(c.untrained()),
 						strconv.Itoa(len(test)), exact(test.mean()), exact(test.deviation()),
 					}
+					record = slices.Concat(record, g.certainty(model, r, col), g.test.certainty(model, r, testCol))
 					for _, name := range names {
 						record = append(record, c.settings[name])
 					}
@@ -291,17 +204,27 @@ func (g *grid) records() [][]string {
 	return records
 }
 
-// testScores returns the scores of a row's cell on each set of test rows, or one empty list.
-func (g *grid) testScores(r *row, validated column) (lists []samples) {
+// certainty returns the number of rows, the interval and the verdict of a row's score, if it has one.
+func (g *grid) certainty(model *backbone, r *row, col column) []string {
+	if r.cells[col] == nil {
+		return make([]string, 4)
+	}
+	low, high := r.interval(col.leading())
+	wins := model.judge(col.leading()).winner == r
+	return []string{strconv.Itoa(g.scoredCount(col)), exact(low), exact(high), strconv.FormatBool(wins)}
+}
+
+// testColumns returns each set of test rows of a row's cell, or one column in which it has no scores.
+func (g *grid) testColumns(r *row, validated column) (list []column) {
 	for _, col := range g.test.columns {
 		if r.cells[col] != nil && col.chosenOn == validated.scoredRows && col.metric == validated.metric {
-			lists = append(lists, r.cells[col].scores())
+			list = append(list, col)
 		}
 	}
-	if lists == nil {
-		return []samples{nil}
+	if list == nil {
+		return []column{{}}
 	}
-	return lists
+	return list
 }
 
 // spreadsheet encodes records as CSV, and counts the cells that it has kept from running as formulas.
