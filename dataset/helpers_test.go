@@ -59,7 +59,7 @@ func read(r io.Reader, shown string, task Task, split string, tmpl Template, max
 			return nil, err
 		}
 	}
-	return sr.finish(shown)
+	return sr.finish([]string{shown})
 }
 
 // hasSplit reports whether a usable split exists.

@@ -227,7 +227,7 @@ func TestValidationSplitIsFound(t *testing.T) {
 		d := task.Config()
 		if c.file != "" {
 			d.Files = nil // Adapters do not record file names.
-			tasks = append(tasks, must(must(NewTask(d)).InFile(fsys, c.file, "val")))
+			tasks = append(tasks, must(NewTask(d)).InFile(fsys, c.file))
 		}
 
 		for _, task := range tasks {

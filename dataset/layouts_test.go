@@ -81,13 +81,11 @@ func TestSQuADLayout(t *testing.T) {
 }
 
 func TestLineAlignedFilesGetACommand(t *testing.T) {
-	for _, names := range [][2]string{{"val.source", "val.target"}, {"src-val.txt", "tgt-val.txt"}} {
-		_, err := Load(fstest.MapFS{names[0]: {}, names[1]: {}}, lookup(t, Pairs), "val", DPT)
-		assert.ErrorContains(t, err, "paste "+names[0]+" "+names[1]+") > val.tsv")
-	}
+	_, err := Load(fstest.MapFS{"val.source": {}, "val.target": {}}, lookup(t, Pairs), "val", DPT)
+	assert.ErrorContains(t, err, "paste val.source val.target) > val.tsv")
 
 	joined := fstest.MapFS{"val.source": {}, "val.target": {}, "val.tsv": {Data: []byte("source\ttarget\na\tb\n")}}
-	_, err := Load(joined, lookup(t, Pairs), "val", DPT)
+	_, err = Load(joined, lookup(t, Pairs), "val", DPT)
 	assert.NoError(t, err, "after the command")
 }
 

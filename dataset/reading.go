@@ -8,6 +8,9 @@ type Reading struct {
 	HoldsOutEachClass bool `json:",omitempty"`
 	// IgnoresMatchedSplits does not take a file such as validation_matched.jsonl for its split.
 	IgnoresMatchedSplits bool `json:",omitempty"`
+	// ValidatesOnDefaultName takes a file such as val.csv for the validation split, whatever the name of the
+	// training file, unless the task names another.
+	ValidatesOnDefaultName bool `json:",omitempty"`
 	// WidensFloat32 writes a 32-bit float in Parquet with the digits of a 64-bit one, so that 3.8 is
 	// 3.799999952316284.
 	WidensFloat32 bool `json:",omitempty"`

@@ -21,6 +21,8 @@ type spec struct {
 	superGLUE  bool // SuperGLUE tasks check field types strictly.
 	diagnostic bool // diagnostic is set for the tasks of Diagnostics.
 	allTables  bool // allTables reads all splits of a JSON document as one.
+	// namedFile is the entry of Files from which the other splits are found. It defaults to the training file.
+	namedFile  string
 	rules      rule
 	labelIndex labelIndex
 	metrics    []metric

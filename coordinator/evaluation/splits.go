@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -122,12 +121,14 @@ func (c Config) Load(ctx context.Context, tasks []dataset.Task) (splits []Split,
 			return nil, err
 		}
 
-		title := "split " + split.Name
+		title := dataset.DescribeFiles(split.Files)
 		wholeFile := file != "" && c.Job == nil && c.Split == ""
-		if split.Name == allRows || wholeFile {
-			title = c.Data
-		} else if task.Name() != dataset.Custom {
-			title += " of " + task.Name()
+		switch {
+		case wholeFile:
+		case task.Name() == dataset.Custom:
+			title = fmt.Sprintf("split %s in %s", split.Name, title)
+		default:
+			title = fmt.Sprintf("split %s of %s in %s", split.Name, task.Name(), title)
 		}
 
 		if !split.Labeled && !c.AllowUnlabeled {
@@ -225,44 +226,45 @@ func (c Config) loadJobSplit(task dataset.Task) (*dataset.Split, error) {
 func (c Config) loadSplit(
 	fsys fs.FS, file string, task dataset.Task,
 ) (*dataset.Split, error) {
-	name := c.splitName()
-	named := c.Split != ""
-	whole := false
-	hasSplits := dataset.SplitOfFile(file) != "" || task.Config().SplitColumn != ""
 	switch {
 	case file == "":
-	case !named, name == "test" && !hasSplits:
-		name = "test"
-		task, whole = task.WholeFile(fsys, file, name)
-	default:
-		var err error
-		task, err = task.InFile(fsys, file, name)
-		if errors.Is(err, fs.ErrNotExist) && c.crossValidated() {
-			return nil, errCrossValidated
-		} else if err != nil {
-			return nil, fmt.Errorf("%w; omit --split to evaluate all of its rows", err)
-		}
-
-		for _, found := range task.Config().Files {
-			found = filepath.Base(found)
-			if found != file {
-				c.Logger.Info("the split is in another file", "split", name, "file", found)
-			}
-		}
+		return c.read(fsys, task, c.splitName())
+	case c.Split == "":
+		return c.loadWholeFile(fsys, file, task)
 	}
 
-	split, err := c.read(fsys, task, name)
-	if err == nil && whole && !named {
-		if !split.Labeled && dataset.SplitOfFile(file) != "test" {
-			split = cmp.Or(c.loadEmptyTargets(fsys, file, task), split)
-		}
-		split.Name = cmp.Or(dataset.SplitOfFile(file), allRows)
-		if split.Name == "train" { // Some of its rows may have been held out.
-			split.Name = allRows
-		}
+	if c.Split == "test" && dataset.SplitOfFile(file) == "" && !task.MarksSplits(fsys, file) {
+		task, _ = task.WholeFile(fsys, file, "test") // Nothing says that the test rows are elsewhere.
+		return c.read(fsys, task, "test")
 	}
 
-	return split, err
+	split, err := c.read(fsys, task.InFile(fsys, file), c.Split)
+	switch {
+	case !errors.Is(err, fs.ErrNotExist):
+		return split, err
+	case c.crossValidated():
+		return nil, errCrossValidated
+	}
+	return nil, fmt.Errorf("%w; omit --split to evaluate all rows of a file", err)
+}
+
+// loadWholeFile reads all rows of a file, or the test table of a JSON document.
+func (c Config) loadWholeFile(fsys fs.FS, file string, task dataset.Task) (*dataset.Split, error) {
+	task, whole := task.WholeFile(fsys, file, "test")
+	split, err := c.read(fsys, task, "test")
+	if err != nil || !whole {
+		return split, err
+	}
+
+	named := dataset.SplitOfFile(file)
+	if !split.Labeled && named != "test" {
+		split = cmp.Or(c.loadEmptyTargets(fsys, file, task), split)
+	}
+	split.Name = named
+	if named == "" || named == "train" { // Some rows of a training file may have been held out.
+		split.Name = allRows
+	}
+	return split, nil
 }
 
 // loadEmptyTargets reads a file whose targets are all empty, which only in a test split means that
@@ -297,31 +299,25 @@ func trainingOf(
 		if dataset.SplitOfFile(file) == "" {
 			return nil
 		}
-		task, _ = task.InFile(fsys, file, "train") // Without such a split, loading fails too.
+		task = task.InFile(fsys, file)
 	}
 
 	train, _ := dataset.LoadTraining(fsys, task, template)
 	return train
 }
 
-// IsHeldOut reports whether data is a file that is named as a validation or test split.
-func IsHeldOut(data string) bool {
-	split := dataset.SplitOfFile(filepath.Base(data))
-	return dataset.IsDataFile(data) && (split == "val" || split == "test")
-}
-
-// TrainingFileOf returns the training file beside a held-out file, because that determines the
-// labels and the lengths. It returns data itself if there is none.
+// TrainingFileOf returns the training file beside a validation or test file, because that determines the
+// labels and the lengths. It returns any other data unchanged, and also a file that has none.
 func TrainingFileOf(data string) string {
-	if !IsHeldOut(data) {
+	fsys, err := dataset.OpenDir(filepath.Dir(data))
+	if err != nil || !dataset.IsDataFile(data) {
 		return data
 	}
 
-	dir := filepath.Dir(data)
 	anyTask, _ := dataset.Lookup(dataset.Pairs) // Only the names of the files matter.
-	task, err := anyTask.InFile(os.DirFS(dir), filepath.Base(data), "train")
-	if err != nil || task.Config().Files["train"] == "" {
+	files, err := dataset.FilesOf(fsys, anyTask.InFile(fsys, filepath.Base(data)), "train")
+	if err != nil || filepath.Base(files[0]) == filepath.Base(data) {
 		return data
 	}
-	return filepath.Join(dir, task.Config().Files["train"])
+	return files[0]
 }

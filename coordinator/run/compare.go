@@ -135,9 +135,13 @@ func (r *Run) keepTasks(s *job.Settings, inferred bool) {
 	for i, recorded := range r.Settings.TaskConfigs {
 		switch {
 		case inferred:
+			val := recorded.Files["val"]
+			hasSameTraining := recorded.Files["train"] == s.TaskConfigs[i].Files["train"]
 			recorded.Files = maps.Clone(s.TaskConfigs[i].Files)
 			if recorded.Holdout {
 				delete(recorded.Files, "val")
+			} else if val != "" && recorded.Files != nil && hasSameTraining {
+				recorded.Files["val"] = val // A new job may choose another file, or none.
 			}
 			s.TaskConfigs[i] = recorded
 		case s.Format != job.CurrentFormat:

@@ -21,6 +21,7 @@ import (
 //	0.8           8                 6, which is 7 without some fields; see package replica
 //	0.9 to 0.11   9                 7
 //	0.12          10                7
+//	0.13          11                7
 //
 // A run keeps the format with which it started, so a migration must leave its own result unchanged.
 
@@ -83,6 +84,9 @@ func (r *Run) migrate(data []byte) {
 	if s.Format == 8 || strings.HasPrefix(r.Version, "0.9.") { // 0.10 changed these without a new format.
 		s.Reading.IgnoresMatchedSplits = true
 		s.Reading.WidensFloat32 = true
+	}
+	if s.Format <= 10 && s.TaskConfigs != nil {
+		s.Reading.ValidatesOnDefaultName = true
 	}
 	if s.Format <= 9 && r.Choices == nil {
 		r.deriveChoices()

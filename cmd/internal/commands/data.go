@@ -1,7 +1,10 @@
 package commands
 
 import (
+	"errors"
+	"io/fs"
 	"log/slog"
+	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/coordinator/job"
@@ -46,16 +49,21 @@ func (f *dataFlags) load(cmd *cli.Command) (err error) {
 var splitNames = []string{"train", "val", "test"}
 
 // examples returns the training examples of "train" and the evaluation examples of other splits. It
-// returns nil if the split does not exist.
-func (f *dataFlags) examples(task dataset.Task, split string, log *slog.Logger) (exampleSource, error) {
+// also returns the split's files, which are nil if it does not exist.
+func (f *dataFlags) examples(task dataset.Task, split string, log *slog.Logger) (exampleSource, []string, error) {
 	fsys, task, err := f.settings.OpenSplit(task, split)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 
-	exists, err := dataset.HasSplit(fsys, task, split)
-	if err != nil || !exists {
-		return nil, err
+	files, err := dataset.FilesOf(fsys, task, split)
+	if errors.Is(err, fs.ErrNotExist) {
+		if similar := dataset.SimilarFiles(fsys, task, split); similar != nil {
+			log.Info("ignoring files that may belong to other data", "split", split, "files", strings.Join(similar, " "))
+		}
+		return nil, nil, nil
+	} else if err != nil {
+		return nil, nil, err
 	}
 
 	if split == "train" {
@@ -63,16 +71,16 @@ func (f *dataFlags) examples(task dataset.Task, split string, log *slog.Logger) 
 		if err == nil {
 			train.Skipped.Warn(train.Len(), nil, log.With(dataset.TaskAttr(task.Name()), "split", split))
 		}
-		return train, fault.Permanent(err)
+		return train, files, fault.Permanent(err)
 	}
 
 	s, err := dataset.Load(fsys, task, split, dataset.Template(f.settings.Template))
 	if err != nil {
-		return nil, fault.Permanent(err)
+		return nil, nil, fault.Permanent(err)
 	}
 
 	s.Warn(0, nil, log)
-	return evalExamples(s.Eval), nil
+	return evalExamples(s.Eval), files, nil
 }
 
 // exampleSource provides random access to a split.

@@ -113,7 +113,7 @@ func (f *previewOptions) preview(
 
 	truncated := objective.New(kind, enc, task, template)
 	for _, name := range splitNames {
-		split, err := f.examples(task, name, log)
+		split, files, err := f.examples(task, name, log)
 		if err != nil {
 			return err
 		}
@@ -177,8 +177,8 @@ func (f *previewOptions) preview(
 		} else if trained == nil {
 			trained = []uint64{}
 		}
-		if _, err := fmt.Fprintf(w, "%s %s: %s\n%s\n", task.Title(), name,
-			format.Count(split.Len(), "example"), s.text(task)); err != nil {
+		if _, err := fmt.Fprintf(w, "%s %s: %s in %s\n%s\n", task.Title(), name,
+			format.Count(split.Len(), "example"), dataset.DescribeFiles(files), s.text(task)); err != nil {
 			return err
 		}
 	}

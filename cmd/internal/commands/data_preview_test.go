@@ -29,8 +29,8 @@ func reviewsFiles(t *testing.T) string {
 }
 
 func TestDataPreview(t *testing.T) {
-	out := cmdtest.MustRun(t, nil, "data", "preview", "--task", reviewsFiles(t), "--tokenizer", "byte",
-		"--examples", "1",
+	config := reviewsFiles(t)
+	out := cmdtest.MustRun(t, nil, "data", "preview", "--task", config, "--tokenizer", "byte", "--examples", "1",
 		"--max-source-length", "14")
 
 	const want = `example 0
@@ -41,13 +41,13 @@ func TestDataPreview(t *testing.T) {
   target  good
   tokens  106 "g", 114 "o", 114 "o", 103 "d", 1 ""
 
-reviews train: 4 examples
+reviews train: 4 examples in DIR/train.csv
   source tokens  median 13, 95% up to 15, longest 20; 50.0% are truncated to 14
   target tokens  median 4, 95% up to 5, longest 5
   labels         bad 2 (50.0%), good 2 (50.0%)
   duplicates     1 source seen earlier in the split
 
-reviews val: 2 examples
+reviews val: 2 examples in DIR/validation.csv
   source tokens  median 12, 95% up to 12, longest 13
   target tokens  median 4, 95% up to 4, longest 5
   labels         bad 1 (50.0%), good 1 (50.0%)
@@ -55,7 +55,7 @@ reviews val: 2 examples
 
 reviews test: not found
 `
-	assert.Equal(t, want, out, "preview is")
+	assert.Equal(t, strings.ReplaceAll(want, "DIR", filepath.Dir(config)), out)
 }
 
 // The preview shows what training would use, which depends on the default recipe.

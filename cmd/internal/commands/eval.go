@@ -51,7 +51,7 @@ func evalCommand() *cli.Command {
 			"one JSON object per task.")
 	cmd.Notes = "Metrics follow SuperGLUE and the T5 code. For an unlabeled split, use --predictions or --submission." +
 		"\n\nWithout RUN, the base model is evaluated. The data flags then have the meanings and the defaults that " +
-		"they have in dpt train, so the score is that of its untuned model." +
+		"they have in dpt train, so the score of --split val is that of its untuned model." +
 		"\n\nWith a sweep, or another directory of runs, each finished run is scored on the test split or on the " +
 		"file --data, unless it already was. The report is then written again, and its table is printed."
 	cmd.Short = "Evaluate an adapter on a dataset split"
@@ -65,7 +65,8 @@ func evalCommand() *cli.Command {
 		{Command: "dpt eval runs/support --data test.csv --report"},
 		{Text: "Add test scores to the table of a sweep:", Command: "dpt eval runs/sweep --split test"},
 		{Text: "Score a base model on the rows that training would validate on:",
-			Command: "dpt eval --model google-t5/t5-small --data train.csv --text-column en --target-column de"},
+			Command: "dpt eval --model google-t5/t5-small --data train.csv --split val --text-column en " +
+				"--target-column de"},
 		{Text: "Write files for the SuperGLUE leaderboard:",
 			Command: "dpt eval runs/cb --data ./superglue --submission ./submission"},
 	}

@@ -101,6 +101,7 @@ func reportLine(result pipeline.Evaluation, split evaluation.Split, report *data
 	about, err := json.Marshal(struct {
 		Loss      float64           `json:"loss"`
 		Baseline  *dataset.Baseline `json:"baseline"`
+		Files     []string          `json:"files"`
 		Task      string            `json:"task"`
 		Split     string            `json:"split"`
 		Template  string            `json:"template"`
@@ -114,8 +115,9 @@ func reportLine(result pipeline.Evaluation, split evaluation.Split, report *data
 		Sampled   bool              `json:"sampled,omitempty"`
 		*dataset.Report
 	}{
-		loss, split.Trivial, split.Task.Name(), split.Name, string(split.Template), split.Scored(), result.Truncated,
-		result.AtLimit, split.MergedRows(), unseen, split.Skipped.Unlabeled, split.Seen, split.Sampled, report,
+		loss, split.Trivial, split.Files, split.Task.Name(), split.Name, string(split.Template), split.Scored(),
+		result.Truncated, result.AtLimit, split.MergedRows(), unseen, split.Skipped.Unlabeled, split.Seen,
+		split.Sampled, report,
 	})
 	if err != nil { // JSON has no NaN
 		return nil, fmt.Errorf("loss %v, want a finite number", loss)

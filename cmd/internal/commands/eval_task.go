@@ -117,6 +117,11 @@ func (f *evalOptions) defineByColumns(ctx context.Context, cmd *cli.Command, std
 		return nil, cmd.Usagef("%s", err)
 	}
 
+	// A named file is evaluated whole, so it needs no validation split of its own.
+	isWhole := dataset.IsDataFile(f.data) && f.valData == "" && !cmd.Changed("split")
+	if isWhole && request.Data == f.data {
+		request.ValData = f.data
+	}
 	s, err := f.resolveJob(ctx, cmd, request, stderr)
 	if err != nil {
 		return nil, err
@@ -132,23 +137,12 @@ func (f *evalOptions) defineByColumns(ctx context.Context, cmd *cli.Command, std
 		return nil, cmd.Usagef("%s", flags.NameInError(err))
 	}
 
-	// A file that training would validate on is evaluated whole. Of any other data, the rows are
-	// those of training's split, so that the score is that of its baseline.
-	if evaluation.IsHeldOut(f.data) && f.valData == "" || dataset.IsDataFile(f.data) && f.split == "test" {
-		return tasks, nil
-	}
-	fsys, task, err := s.OpenSplit(tasks[0], f.split)
-	if err != nil {
-		return nil, err
-	}
-	exists, err := dataset.HasSplit(fsys, task, f.split)
-	if exists {
+	// A split is that of the job, so that the score is that of its baseline.
+	isTrainingFile := request.Data == f.data && f.split != "test"
+	if f.valData != "" || !isWhole && (isTrainingFile || !dataset.IsDataFile(f.data)) {
 		f.splits = &s
 	}
-	if exists && task.Config().Holdout && dataset.IsDataFile(f.data) && !cmd.Changed("split") {
-		logger.Info("evaluating the tenth of the rows that training holds out; --split train selects the others")
-	}
-	return tasks, err
+	return tasks, nil
 }
 
 // isAvailable reports whether a run's data is on this machine or on the hub.
@@ -158,7 +152,7 @@ func isAvailable(data string) bool { return hub.IsDataURL(data) || cli.Existing(
 func (f *evalOptions) resolveJob(
 	ctx context.Context, cmd *cli.Command, request resolver.Request, stderr io.Writer,
 ) (job.Settings, error) {
-	request.ValData = f.valData
+	request.ValData = cmp.Or(f.valData, request.ValData)
 	request.Template = f.template
 	request.SourcePrefix = ifSet(cmd, "source-prefix", &f.sourcePrefix)
 	return f.resolve(ctx, cmd, request, stderr)

@@ -101,7 +101,7 @@ func TestEvalRefusesUnlabeled(t *testing.T) {
 	cmdtest.WriteFile(t, dir, "RTE/test.jsonl", `{"premise":"a","hypothesis":"b","idx":0}`+"\n")
 	code, _, errs := cmdtest.Run(t, nil, "eval", "--task", "rte", "--data", dir, "--split", "test")
 	assert.Equalf(t, cli.ExitFailed, code, "stderr %q", errs)
-	assert.Contains(t, errs, "split test of rte has no labels")
+	assert.Contains(t, errs, "test.jsonl has no labels")
 }
 
 // A custom task is evaluated from its task config, and predictions use the dataset's labels.

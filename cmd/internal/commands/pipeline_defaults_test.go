@@ -88,7 +88,7 @@ func TestEvalOfBaseModelIsTheUntunedBaseline(t *testing.T) {
 			untuned := job.UntunedEvaluation
 			require.NotNil(t, untuned)
 
-			code, stdout, stderr := cmdtest.RunExact(t, nil, testutil.Fields("eval --threads 1 "+flags)...)
+			code, stdout, stderr := cmdtest.RunExact(t, nil, testutil.Fields("eval --split val --threads 1 "+flags)...)
 			require.Zero(t, code, stderr)
 			var want, got map[string]any
 			require.NoError(t, json.Unmarshal(untuned.Metrics, &want))

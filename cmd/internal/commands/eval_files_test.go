@@ -1,0 +1,62 @@
+package commands
+
+import (
+	"encoding/json"
+	"fmt"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/dptune/dpt/cmd/internal/cmdtest"
+)
+
+// writeQuestions writes a table with the columns q and a. No question occurs in two files.
+func writeQuestions(t *testing.T, name string, rows int) {
+	t.Helper()
+	var text strings.Builder
+	text.WriteString("q,a\n")
+	for i := range rows {
+		fmt.Fprintf(&text, "%s %d,%c\n", name, i, 'x'+i%2)
+	}
+	cmdtest.WriteFile(t, ".", name, text.String())
+}
+
+func TestEvalScoresAndNamesTheFileThatWasMeant(t *testing.T) {
+	t.Chdir(t.TempDir())
+	for name, rows := range map[string]int{
+		"shop_train.csv": 12, "shop_dev.csv": 2, "shop_test.csv": 3, "train.csv": 7, "val.csv": 4, "test.csv": 5,
+	} {
+		writeQuestions(t, name, rows)
+	}
+	const columns = " --text-column q --target-column a --max-target-length 2"
+	cmdtest.MustRun(t, nil, append(strings.Fields("train --data shop_train.csv --out run --steps 1 --batch-size 1 "+
+		"--prompt-length 2 --threads 1"+columns), "--model", cmdtest.ModelDir)...)
+	peft := cmdtest.NewPrompt(t)
+	peft.Metadata = nil
+	cmdtest.WritePrompt(t, ".", "peft.safetensors", peft)
+
+	for args, want := range map[string]string{
+		"run":                                    "2 of shop_dev.csv",
+		"run --split test":                       "3 of shop_test.csv",
+		"run --data shop_train.csv":              "12 of shop_train.csv",
+		"run --data shop_train.csv --split test": "3 of shop_test.csv",
+		"run --data . --split test":              "5 of test.csv",
+
+		"peft.safetensors --data shop_train.csv" + columns: "12 of shop_train.csv",
+		"--data train.csv" + columns:                       "7 of train.csv",
+		"--data test.csv" + columns:                        "5 of test.csv",
+		"--data train.csv --split val" + columns:           "4 of val.csv",
+		"--data shop_train.csv --split test" + columns:     "3 of shop_test.csv",
+	} {
+		var got struct {
+			Examples int
+			Files    []string
+		}
+		require.NoError(t, json.Unmarshal([]byte(cmdtest.MustRun(t, nil, strings.Fields("eval "+args)...)), &got))
+		require.Len(t, got.Files, 1, args)
+		assert.Equal(t, want, fmt.Sprint(got.Examples, " of ", filepath.Base(got.Files[0])), args)
+	}
+}
