@@ -186,7 +186,7 @@ func (c Config) read(fsys fs.FS, task dataset.Task, split string) (*dataset.Spli
 }
 
 var errCrossValidated = errors.New("the run has no validation split, because it was cross-validated and then " +
-	"fitted to all examples; dpt status RUN shows those scores; pass --data FILE with others, and no --split")
+	"fitted to all examples; --report shows those scores; pass --data FILE with others, and no --split")
 
 // crossValidated reports whether the validation split is requested of a run that has none.
 func (c Config) crossValidated() bool {

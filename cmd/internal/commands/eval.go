@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
@@ -14,6 +15,7 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/run"
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/hub"
 	"github.com/dptune/dpt/model/pipeline"
 )
@@ -47,13 +49,13 @@ type evalOptions struct {
 func evalCommand() *cli.Command {
 	f := evalOptions{split: "val"}
 	cmd := cli.NewCommand("dpt eval", "RUN|SWEEP [--data PATH] [--split SPLIT]",
-		"Print the metrics of an adapter, in percent, and its mean loss. A terminal shows a table, and a pipe gets "+
-			"one JSON object per task.")
+		"Print the metrics of an adapter in percent, their 95% intervals, and its mean loss. A terminal shows a table, "+
+			"and a pipe gets one JSON object per task.")
 	cmd.Notes = "Metrics follow SuperGLUE and the T5 code. For an unlabeled split, use --predictions or --submission." +
 		"\n\nWithout RUN, the base model is evaluated. The data flags then have the meanings and the defaults that " +
 		"they have in dpt train, so the score of --split val is that of its untuned model." +
-		"\n\nWith a sweep, or another directory of runs, each finished run is scored on the test split or on the " +
-		"file --data, unless it already was. The report is then written again, and its table is printed."
+		"\n\nWith a sweep, or another directory of runs, each finished run is scored on --split or on the file " +
+		"--data, unless it already was, and --metrics adds to its metrics. The report is then written again."
 	cmd.Short = "Evaluate an adapter on a dataset split"
 	cmd.Common = []string{
 		"data", "split", "text-column", "label-column", "limit", "metrics", "report", "predictions", "json",
@@ -138,11 +140,16 @@ func (f *evalOptions) evaluate(ctx context.Context, cmd *cli.Command, std cli.IO
 		return err
 	}
 
+	if f.wantsCrossValidation() {
+		return f.reportCrossValidation(cmd, std)
+	}
+
 	rows := f.splitsConfig(cmd, std.Err)
 	splits, err := rows.Load(ctx, tasks)
 	if err != nil {
 		return err
 	}
+	choseState := f.choseState(splits)
 
 	pipe, err := f.open(ctx, pipeline.Config{Generation: generation}, std.Err)
 	if err != nil {
@@ -168,7 +175,7 @@ func (f *evalOptions) evaluate(ctx context.Context, cmd *cli.Command, std cli.IO
 		if err != nil {
 			return err
 		}
-		if err := f.report(split, result, std); err != nil {
+		if err := f.report(split, result, choseState, std); err != nil {
 			return err
 		}
 		if f.predictions == "" {
@@ -193,6 +200,23 @@ func (f *evalOptions) evaluate(ctx context.Context, cmd *cli.Command, std cli.IO
 		return pipeline.WritePredictions(f.predictions, predictions)
 	}
 	return nil
+}
+
+// choseState reports whether the adapter is the state that the run has chosen by these rows.
+func (f *evalOptions) choseState(splits []evaluation.Split) bool {
+	if f.run == nil || !f.run.Spec.ChoosesState() || !f.isRunsResult() {
+		return false
+	}
+	var rows []*dataset.Split
+	for _, split := range splits {
+		rows = append(rows, split.Split)
+	}
+	return job.RowsDigest(rows) == f.run.EvalRowsDigest
+}
+
+// isRunsResult tells the best adapter of a run from its final one.
+func (f *evalOptions) isRunsResult() bool {
+	return adapter.Find(filepath.Dir(f.adapter)) == filepath.Clean(f.adapter)
 }
 
 // splitsConfig returns the config that selects the rows of the flags.

@@ -2,6 +2,7 @@ package commands
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -16,7 +17,7 @@ import (
 )
 
 // report writes the submission file, if requested, and prints the metrics of a labeled split.
-func (f *evalOptions) report(split evaluation.Split, result pipeline.Evaluation, std cli.IO) error {
+func (f *evalOptions) report(split evaluation.Split, result pipeline.Evaluation, choseState bool, std cli.IO) error {
 	if f.submission != "" {
 		invalid, err := pipeline.Submission{Dir: f.submission}.Write(split.Split, result.Outputs)
 		if err != nil {
@@ -31,43 +32,95 @@ func (f *evalOptions) report(split evaluation.Split, result pipeline.Evaluation,
 		return nil
 	}
 
-	var report *dataset.Report
-	if f.analyze {
-		report = split.Report(result.Outputs)
+	unseen, _ := split.Unseen()
+	scores := evalScores{
+		metrics: result.Metrics, title: split.Title, Intervals: intervalsOf(result.Tally), ChoseState: choseState,
+		Loss: result.Loss, Baseline: split.Trivial, Files: split.Files, Task: split.Task.Name(), Split: split.Name,
+		Template: string(split.Template), Examples: split.Scored(), Truncated: result.Truncated,
+		AtLimit: result.AtLimit, Merged: split.MergedRows(), Unseen: unseen, Unlabeled: split.Skipped.Unlabeled,
+		Overlap: split.Seen, Sampled: split.Sampled,
 	}
-	if cli.IsTerminal(std.Out) && !f.json {
-		_, err := io.WriteString(std.Out, reportTable(result, split, report))
+	if f.analyze {
+		scores.Report = split.Report(result.Outputs)
+	}
+	return f.print(scores, std.Out)
+}
+
+// evalScores is the result for one task. Its JSON follows that of the metrics.
+type evalScores struct {
+	metrics dataset.Metrics
+	title   string // title names the rows.
+
+	Loss       float64               `json:"loss"`
+	Intervals  map[string][2]float64 `json:"intervals,omitempty"`
+	ChoseState bool                  `json:"chose_state,omitempty"`
+	Baseline   *dataset.Baseline     `json:"baseline"`
+	Files      []string              `json:"files"`
+	Task       string                `json:"task"`
+	Split      string                `json:"split"`
+	Template   string                `json:"template"`
+	Examples   int                   `json:"examples"`
+	Truncated  int                   `json:"truncated,omitempty"`
+	AtLimit    int                   `json:"outputs_at_limit,omitempty"`
+	Merged     int                   `json:"merged_rows,omitempty"`
+	Unseen     int                   `json:"unseen_labels,omitempty"`
+	Unlabeled  int                   `json:"unlabeled_rows,omitempty"`
+	Overlap    int                   `json:"seen_in_training,omitempty"`
+	Sampled    bool                  `json:"sampled,omitempty"`
+	*dataset.Report
+}
+
+// intervalsOf returns the 95% interval of each metric.
+func intervalsOf(tally dataset.Tally) map[string][2]float64 {
+	intervals := map[string][2]float64{}
+	for name, e := range tally.Estimates() {
+		low, high := e.Interval()
+		intervals[name] = [2]float64{low, high}
+	}
+	return intervals
+}
+
+func (f *evalOptions) print(scores evalScores, w io.Writer) error {
+	if cli.IsTerminal(w) && !f.json {
+		_, err := io.WriteString(w, scores.table())
 		return err
 	}
 
-	line, err := reportLine(result, split, report)
+	line, err := scores.line()
 	if err != nil {
 		return err
 	}
 
-	_, err = std.Out.Write(line)
+	_, err = w.Write(line)
 	return err
 }
 
-// reportTable formats the metrics and the report, which may be nil, for a terminal.
-func reportTable(result pipeline.Evaluation, split evaluation.Split, report *dataset.Report) string {
+// table formats the scores for a terminal.
+func (s evalScores) table() string {
 	var b strings.Builder
 	table := tabwriter.NewWriter(&b, 0, 0, 3, ' ', 0)
 	extent := "the"
-	if split.Sampled {
+	if s.Sampled {
 		extent = "a sample of"
 	}
-	fmt.Fprintf(table, "Scores on %s %s of %s:\n", extent, format.Count(split.Scored(), "example"), split.Title)
-	for i, m := range result.Metrics {
-		trivial := split.Trivial.Metrics[i].Value
-		fmt.Fprintf(table, "  %s\t%6.2f\t(%s: %.2f)\n", m.Name, m.Value, split.Trivial.Name, trivial)
+	fmt.Fprintf(table, "Scores on %s %s of %s:\n", extent, format.Count(s.Examples, "example"), s.title)
+	for _, m := range s.metrics {
+		fmt.Fprintf(table, "  %s\t%6.2f", m.Name, m.Value)
+		if interval, ok := s.Intervals[m.Name]; ok {
+			fmt.Fprintf(table, "\t95%% interval %.1f to %.1f", interval[0], interval[1])
+		}
+		if trivial, ok := cmp.Or(s.Baseline, &dataset.Baseline{}).Metrics.Get(m.Name); ok {
+			fmt.Fprintf(table, "\t(%s: %.2f)", s.Baseline.Name, trivial)
+		}
+		fmt.Fprintln(table)
 	}
 
-	fmt.Fprintf(table, "  loss\t%8.4f\n", result.Loss)
-	if report == nil {
-		report = &dataset.Report{}
+	fmt.Fprintf(table, "  loss\t%8.4f\n", s.Loss)
+	if s.ChoseState {
+		fmt.Fprintln(table, "These examples also chose the run's state, so the scores are optimistic.")
 	}
 
+	report := cmp.Or(s.Report, &dataset.Report{})
 	for i, c := range report.Classes {
 		if i == 0 {
 			fmt.Fprint(table, "\nClass, weakest first\tprecision\trecall\t   F1\tsupport\n")
@@ -83,44 +136,22 @@ func reportTable(result pipeline.Evaluation, split evaluation.Split, report *dat
 	}
 
 	_ = table.Flush() // A strings.Builder does not fail.
-	for _, s := range report.Samples {
-		fmt.Fprintf(&b, "\nInput:      %s\nTarget:     %s\nPrediction: %s\n", s.Source, s.Target, s.Prediction)
+	for _, e := range report.Samples {
+		fmt.Fprintf(&b, "\nInput:      %s\nTarget:     %s\nPrediction: %s\n", e.Source, e.Target, e.Prediction)
 	}
 	return b.String()
 }
 
-// reportLine encodes the metrics, loss and split details as one JSON object.
-func reportLine(result pipeline.Evaluation, split evaluation.Split, report *dataset.Report) ([]byte, error) {
-	loss := result.Loss
-	unseen, _ := split.Unseen()
-	values, err := json.Marshal(result.Metrics)
+// line encodes the scores as one JSON object.
+func (s evalScores) line() ([]byte, error) {
+	values, err := json.Marshal(s.metrics)
 	if err != nil {
 		return nil, err
 	}
 
-	about, err := json.Marshal(struct {
-		Loss      float64           `json:"loss"`
-		Baseline  *dataset.Baseline `json:"baseline"`
-		Files     []string          `json:"files"`
-		Task      string            `json:"task"`
-		Split     string            `json:"split"`
-		Template  string            `json:"template"`
-		Examples  int               `json:"examples"`
-		Truncated int               `json:"truncated,omitempty"`
-		AtLimit   int               `json:"outputs_at_limit,omitempty"`
-		Merged    int               `json:"merged_rows,omitempty"`
-		Unseen    int               `json:"unseen_labels,omitempty"`
-		Unlabeled int               `json:"unlabeled_rows,omitempty"`
-		Overlap   int               `json:"seen_in_training,omitempty"`
-		Sampled   bool              `json:"sampled,omitempty"`
-		*dataset.Report
-	}{
-		loss, split.Trivial, split.Files, split.Task.Name(), split.Name, string(split.Template), split.Scored(),
-		result.Truncated, result.AtLimit, split.MergedRows(), unseen, split.Skipped.Unlabeled, split.Seen,
-		split.Sampled, report,
-	})
+	about, err := json.Marshal(s)
 	if err != nil { // JSON has no NaN
-		return nil, fmt.Errorf("loss %v, want a finite number", loss)
+		return nil, fmt.Errorf("loss %v, want a finite number", s.Loss)
 	}
 
 	// Merge the two objects, preserving key order.

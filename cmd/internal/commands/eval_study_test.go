@@ -1,9 +1,11 @@
 package commands_test
 
 import (
+	"encoding/json"
 	"fmt"
 	"math"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -12,6 +14,7 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
+	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/modeltest"
 )
@@ -36,7 +39,7 @@ func TestSweepGetsTestScoresAndPredictionsSufficeForErrors(t *testing.T) {
 		"--threads 1 --text-column text --label-column label --head linear"),
 		"--out", out, "--data", data+"/train.csv", "--model", modeltest.Dir(t))...)
 
-	code, _, stderr := cmdtest.Run(t, nil, "eval", out)
+	code, _, stderr := cmdtest.Run(t, nil, "eval", out, "--limit", "3")
 	assert.Equal(t, cli.ExitUsage, code)
 	assert.Contains(t, stderr, "pass --split test")
 	_, _, stderr = cmdtest.Run(t, nil, "eval", out, "--data", data+"/train.csv")
@@ -69,4 +72,58 @@ func TestSweepGetsTestScoresAndPredictionsSufficeForErrors(t *testing.T) {
 		}
 	}
 	assert.Contains(t, table, fmt.Sprintf("%.2f ± %.2f", (right[0]+right[1])/2, math.Abs(right[0]-right[1])/math.Sqrt2))
+}
+
+func TestFinishedSweepGetsIntervalsAndMoreMetrics(t *testing.T) {
+	data := writeStudy(t)
+	out := filepath.Join(t.TempDir(), "sweep")
+	trained := cmdtest.MustRun(t, nil, append(strings.Fields("sweep --methods head --seeds 1 --threads 1 "+
+		"--text-column text --label-column label --metrics accuracy"),
+		"--out", out, "--data", data+"/train.csv", "--model", modeltest.Dir(t))...)
+	interval := regexp.MustCompile(`\d \[\d.*\]`)
+	require.Regexp(t, interval, trained)
+
+	// Earlier releases kept no tally.
+	files, err := filepath.Glob(filepath.Join(out, "runs", "*", "eval.jsonl"))
+	require.NoError(t, err)
+	tally := regexp.MustCompile(`,"tally":"[^"]*"`)
+	testutil.WriteFile(t, files[0], tally.ReplaceAll(testutil.ReadFile(t, files[0]), nil))
+	old := cmdtest.MustRun(t, nil, "report", out)
+	assert.NotRegexp(t, interval, old)
+	assert.Contains(t, old, "run dpt eval DIR on")
+	assert.Equal(t, interval.FindString(trained), interval.FindString(cmdtest.MustRun(t, nil, "eval", out)))
+
+	assert.Contains(t, cmdtest.MustRun(t, nil, "eval", out, "--metrics", "f1_macro"), "f1_macro")
+	_, table, stderr := cmdtest.Run(t, nil, "eval", out)
+	assert.NotContains(t, stderr, "scoring")
+	assert.Contains(t, table, "f1_macro")
+
+	unseen := cmdtest.WriteFile(t, data, "other.csv", "text,label\nx,0\ny,1\nz,7\nzz,7\n")
+	assert.Contains(t, cmdtest.MustRun(t, nil, "eval", out, "--data", unseen), "2 of the 4 rows have a label that")
+	assert.Contains(t, cmdtest.MustRun(t, nil, "eval", out, "--split", "test", "--limit", "6"), "sample of 6")
+	assert.Contains(t, cmdtest.MustRun(t, nil, "eval", out, "--split", "test"), "test accuracy (9 rows)")
+}
+
+func TestCrossValidatedRunAccountsForItsErrors(t *testing.T) {
+	out := filepath.Join(t.TempDir(), "run")
+	cmdtest.MustRun(t, nil, append(strings.Fields("train --method head --text-column text --label-column label"),
+		"--out", out, "--data", writeStudy(t)+"/train.csv", "--model", modeltest.Dir(t))...)
+
+	var got struct {
+		dataset.Report
+		Accuracy   float64
+		Examples   int
+		Intervals  map[string][2]float64
+		ChoseState bool `json:"chose_state"`
+	}
+	require.NoError(t, json.Unmarshal([]byte(cmdtest.MustRun(t, nil, "eval", out, "--report")), &got))
+	right := got.Examples
+	for _, c := range got.Confusions {
+		right -= c.Count
+	}
+	assert.Equal(t, 60, got.Examples)
+	assert.InDelta(t, got.Accuracy, 100*float64(right)/60, 1e-9)
+	assert.Len(t, got.Classes, 3)
+	assert.Less(t, got.Intervals["accuracy"][0], got.Accuracy)
+	assert.True(t, got.ChoseState)
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/spf13/pflag"
 
@@ -31,7 +32,7 @@ func holdsRuns(path string) bool {
 // validation scores, or that describe one run.
 var singleRunFlags = []string{
 	"adapter", "task", "val-data", "text-column", "label-column", "target-column", "messages-column",
-	"source-prefix", "target-list", "template", "limit", "metrics", "predictions", "json", "report", "submission",
+	"source-prefix", "target-list", "template", "predictions", "json", "report", "submission",
 }
 
 // flagsAddedBy returns the names of the flags that bind adds to a command.
@@ -47,7 +48,7 @@ func flagsAddedBy(cmd *cli.Command, bind func()) (names []string) {
 	return names
 }
 
-// scoreRuns scores the runs of a sweep on their test rows, and prints its table.
+// scoreRuns scores the runs of a sweep on their validation or test rows, and prints its table.
 func (f *evalOptions) scoreRuns(ctx context.Context, cmd *cli.Command, std cli.IO) error {
 	dir := cmd.Arg(0)
 	const where = "on a directory of runs, each of which is scored as in training; pass one of its runs instead"
@@ -55,9 +56,14 @@ func (f *evalOptions) scoreRuns(ctx context.Context, cmd *cli.Command, std cli.I
 		return err
 	}
 	wholeFile := dataset.IsDataFile(f.data) && !cmd.Changed("split")
-	if f.split != "test" && !wholeFile {
-		return cmd.Usagef("%s holds several runs; pass --split test, or a file of test rows as --data; "+
-			"dpt report prints their validation scores", dir)
+	validates := strings.HasPrefix(f.split, "val") && !wholeFile
+	switch {
+	case f.split == "train" || validates && f.data != "":
+		return cmd.Usagef("%s holds several runs; pass --split test, or a file of test rows as --data, or neither "+
+			"for the rows that validated them", dir)
+	case validates && f.limit > 0:
+		return cmd.Usagef("--limit samples the test rows of several runs, whose validation rows are fixed; pass " +
+			"--split test, or a file of test rows as --data")
 	}
 
 	options, err := f.device.Options()
@@ -66,6 +72,9 @@ func (f *evalOptions) scoreRuns(ctx context.Context, cmd *cli.Command, std cli.I
 	}
 	rows := f.splitsConfig(cmd, std.Err)
 	rows.ExplainError = nil // Its remedies are flags for one run.
+	if validates {
+		rows.Split = "val"
+	}
 	study := evaluation.Study{
 		Rows: rows,
 		Open: func(ctx context.Context, cfg pipeline.Config, r *run.Run) (*pipeline.Pipeline, error) {
