@@ -39,6 +39,8 @@ type Reader struct {
 	Connect func(dir string, addrs []string) (*client.Client, error)
 	// Timeout, if set, limits the wait for each coordinator.
 	Timeout time.Duration
+	// Memory, if set, supplies what a replica's files lack.
+	Memory *Memory
 }
 
 // Status is a snapshot of a set of jobs.
@@ -78,12 +80,20 @@ func unreadable(name string, err error) *Status {
 	return &Status{Jobs: []*coordpb.Job{{Name: name, Status: Unreadable, Reason: err.Error()}}}
 }
 
-// Latest returns the last job that has started, or else the last pending job, or else nil.
-func (s *Status) Latest() *coordpb.Job {
-	hasStarted := func(j *coordpb.Job) bool { return j.Status != coordpb.StatusPending && j.Status != Unreadable }
-	var latest *coordpb.Job
+// Latest returns the last job that is running, or else that has started, or else any, or else nil. A
+// sweep that has been given more seeds trains runs in the middle of its list.
+func (s *Status) Latest() (latest *coordpb.Job) {
+	rank := func(j *coordpb.Job) int {
+		switch j.Status {
+		case coordpb.StatusRunning:
+			return 2
+		case coordpb.StatusPending, Unreadable:
+			return 0
+		}
+		return 1
+	}
 	for _, j := range s.Jobs {
-		if latest == nil || hasStarted(j) || !hasStarted(latest) {
+		if latest == nil || rank(j) >= rank(latest) {
 			latest = j
 		}
 	}
@@ -208,6 +218,7 @@ func (r Reader) readRun(ctx context.Context, dir, name string) (*Status, error) 
 	}
 
 	if answer != nil {
+		r.remember(ctx, dir, answer.Job.Id)
 		answer.Job.Name = name
 		return FromCoordinator(answer), nil
 	}
@@ -218,6 +229,7 @@ func (r Reader) readRun(ctx context.Context, dir, name string) (*Status, error) 
 	}
 
 	if j != nil {
+		j = r.Memory.update(dir, j)
 		s := &Status{Jobs: []*coordpb.Job{j}}
 		if j.Status == outputs.Stopped {
 			s.Summary = explainStop(dir) + "\n" + describeAge(dir)

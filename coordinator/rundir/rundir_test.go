@@ -85,3 +85,27 @@ func TestReadListsSweepsAndCorruptRunsAndFindsTheNewest(t *testing.T) {
 	testutil.WriteFile(t, filepath.Join(r.Dir, "a", "job.json"), []byte(`{"status":"finished","job_id":"other"}`))
 	assert.NotEqual(t, before, idOfA(), "another job has replaced the run")
 }
+
+func TestLatestPrefersTheRunningJob(t *testing.T) {
+	s := Status{Jobs: []*coordpb.Job{
+		{Name: "added seed", Status: coordpb.StatusRunning}, {Status: coordpb.StatusFinished},
+		{Status: coordpb.StatusPending},
+	}}
+	assert.Equal(t, "added seed", s.Latest().Name)
+}
+
+func TestHistoryStaysEvenAndCurrent(t *testing.T) {
+	var h History
+	for step := range int64(50_000) {
+		h.Add(&coordpb.JobUpdate{Job: &coordpb.Job{Step: step + 1}, Steps: []*coordpb.JobStep{{Step: step + 1}}})
+	}
+	assert.LessOrEqual(t, len(h.Steps), 2*defaultPoints+1)
+	for after := int64(0); after < 50_000; after += 50 {
+		require.NotEmpty(t, h.StepsIn(after, after+50), after)
+	}
+
+	h.Add(&coordpb.JobUpdate{Evaluations: []*coordpb.JobEvaluation{{Step: 9, Examples: 100, Sampled: true}}})
+	whole := &coordpb.JobEvaluation{Step: 9, Examples: 500}
+	h.Add(&coordpb.JobUpdate{Job: &coordpb.Job{Best: whole}})
+	assert.Equal(t, []*coordpb.JobEvaluation{whole}, h.Evaluations)
+}

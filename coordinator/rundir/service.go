@@ -58,35 +58,41 @@ func (r Reader) JobDir(name string) string {
 func (f *fileService) Status(
 	ctx context.Context, _ *coordpb.GetStatus, _ ...grpc.CallOption,
 ) (*coordpb.JobStatus, error) {
-	return f.find(ctx)
+	s, _, err := f.find(ctx)
+	return s, err
 }
 
 // RunID returns the ID that [Reader.Service] gives a job. The job's own is not enough, because copies of
 // a run share it. Nor is the name, because another job may replace the one in a directory.
 func RunID(j *coordpb.Job) string { return j.Name + " " + j.Id }
 
-// find returns the run, with its cluster if its coordinator has answered.
-func (f *fileService) find(ctx context.Context) (*coordpb.JobStatus, error) {
+// find returns the run, with its cluster if its coordinator has answered, and what is remembered of it.
+func (f *fileService) find(ctx context.Context) (*coordpb.JobStatus, *History, error) {
 	s, err := f.reader.Read(ctx)
 	if err != nil {
-		return nil, status.Error(codes.Unavailable, err.Error())
+		return nil, nil, status.Error(codes.Unavailable, err.Error())
 	}
 
 	j := s.Latest()
 	if f.name != "" {
 		i, found := s.Find(f.name)
 		if !found {
-			return nil, status.Errorf(codes.NotFound, "found no run %q in %s", f.name, f.reader.Dir)
+			return nil, nil, status.Errorf(codes.NotFound, "found no run %q in %s", f.name, f.reader.Dir)
 		}
 		j = s.Jobs[i]
 	}
 
+	dir := f.reader.JobDir(j.Name)
+	remembered := f.reader.Memory.history(dir, j.Id)
 	j.Id = RunID(j)
 	cluster, answered := s.clusters[j]
 	if j.Status == coordpb.StatusRunning && !answered {
 		j.Reason = s.Stale
 	}
-	return &coordpb.JobStatus{Job: j, Cluster: cluster, Time: time.Now().UnixNano()}, nil
+	if j.Status == outputs.Stopped && j.Reason == "" {
+		j.Reason = explainStop(dir)
+	}
+	return &coordpb.JobStatus{Job: j, Cluster: cluster, Time: time.Now().UnixNano()}, remembered, nil
 }
 
 // defaultPoints limits the number of steps in a response, unless the request has a limit.
@@ -96,15 +102,18 @@ const defaultPoints = 4000
 func (f *fileService) Steps(
 	ctx context.Context, m *coordpb.ListSteps, _ ...grpc.CallOption,
 ) (*coordpb.StepList, error) {
-	s, err := f.find(ctx)
+	s, remembered, err := f.find(ctx)
 	if err != nil {
 		return nil, err
 	}
 	j := s.Job
-	return f.steps(j, m.After, cmp.Or(m.Through, j.Step), cmp.Or(int(m.Points), defaultPoints))
+	return f.steps(j, remembered, m.After, cmp.Or(m.Through, j.Step), cmp.Or(int(m.Points), defaultPoints))
 }
 
-func (f *fileService) steps(j *coordpb.Job, after, through int64, points int) (*coordpb.StepList, error) {
+// steps reads the job's files, and continues with the remembered steps if those end early.
+func (f *fileService) steps(
+	j *coordpb.Job, remembered *History, after, through int64, points int,
+) (*coordpb.StepList, error) {
 	dir := f.reader.JobDir(j.Name)
 	if dir == "" {
 		return new(coordpb.StepList), nil // The run has not started.
@@ -115,7 +124,11 @@ func (f *fileService) steps(j *coordpb.Job, after, through int64, points int) (*
 		return nil, status.Error(codes.Internal, err.Error())
 	}
 
-	return &coordpb.StepList{Steps: outputs.StepProtos(lines)}, nil
+	steps := outputs.StepProtos(lines)
+	if len(steps) > 0 {
+		after = steps[len(steps)-1].Step
+	}
+	return &coordpb.StepList{Steps: append(steps, remembered.StepsIn(after, through)...)}, nil
 }
 
 // Watch implements coordpb.JobServiceClient. The stream stays open because the run may be resumed. An
@@ -155,7 +168,7 @@ func (s *fileStream) Recv() (*coordpb.JobUpdate, error) {
 }
 
 func (s *fileStream) next() (*coordpb.JobUpdate, error) {
-	found, err := s.files.find(s.ctx)
+	found, remembered, err := s.files.find(s.ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -168,7 +181,7 @@ func (s *fileStream) next() (*coordpb.JobUpdate, error) {
 		s.event = 0
 	}
 
-	list, err := s.files.steps(j, s.step, j.Step, defaultPoints)
+	list, err := s.files.steps(j, remembered, s.step, j.Step, defaultPoints)
 	if err != nil {
 		return nil, err
 	}
@@ -178,19 +191,26 @@ func (s *fileStream) next() (*coordpb.JobUpdate, error) {
 	if n := len(u.Steps); n > 0 { // The files may lag behind the coordinator.
 		s.step = u.Steps[n-1].Step
 	}
-	s.evaluations = len(j.Evaluations)
+	s.evaluations = max(s.evaluations, len(j.Evaluations))
 	j.Evaluations = nil
 
 	if dir := s.files.reader.JobDir(j.Name); dir != "" {
 		u.Events = outputs.EventsAfter(outputs.ReadEvents(dir), s.event)
 	}
-	if n := len(u.Events); n > 0 {
-		s.event = u.Events[n-1].Time
-	}
+	s.passEvents(u)
+	u.Events = append(u.Events, remembered.EventsAfter(s.event)...)
+	s.passEvents(u)
 
 	if !proto.Equal(j, s.job) || !proto.Equal(found.Cluster, s.cluster) {
 		s.job, s.cluster = j, found.Cluster
 		u.Job, u.Cluster = j, found.Cluster
 	}
 	return u, nil
+}
+
+// passEvents moves the stream's position past the events of an update.
+func (s *fileStream) passEvents(u *coordpb.JobUpdate) {
+	if n := len(u.Events); n > 0 {
+		s.event = u.Events[n-1].Time
+	}
 }

@@ -4,8 +4,6 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
-	"os"
-	"path/filepath"
 	"time"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
@@ -14,7 +12,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/web"
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/coordinator/sweep"
+	"github.com/dptune/dpt/coordinator/rundir"
 )
 
 type dashboardOptions struct {
@@ -54,7 +52,9 @@ func (o *dashboardOptions) run(ctx context.Context, cmd *cli.Command, std cli.IO
 	}
 
 	var page dashboard.Dashboard
-	if err := connectDashboard(ctx, cmd, &o.coord, &page); err != nil {
+	memory := rundir.NewMemory()
+	defer memory.Close()
+	if err := connectDashboard(ctx, cmd, &o.coord, memory, &page); err != nil {
 		return err
 	}
 
@@ -85,15 +85,15 @@ const answerTimeout = 3 * time.Second
 
 // connectDashboard points page at the directory, which it then follows as dpt status does, or else at
 // the coordinator.
-func connectDashboard(ctx context.Context, cmd *cli.Command, f *flags.Coordinator, page *dashboard.Dashboard) error {
+func connectDashboard(
+	ctx context.Context, cmd *cli.Command, f *flags.Coordinator, memory *rundir.Memory, page *dashboard.Dashboard,
+) error {
 	if f.Dir != "" {
-		if _, err := os.Stat(filepath.Join(f.Dir, sweep.PlanFile)); err == nil {
-			page.WatchSweep(f.Dir)
-		}
 		page.Name = flags.RunName(f.Dir)
 
 		reader := dirReader(cmd, f)
 		reader.Timeout = answerTimeout
+		reader.Memory = memory
 		page.WatchDir(reader)
 		_, err := readDir(ctx, reader) // Report an invalid directory at startup.
 		return err

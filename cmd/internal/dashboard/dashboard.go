@@ -59,13 +59,13 @@ type Dashboard struct {
 func (d *Dashboard) Watch(jobs coordpb.JobServiceClient) { d.jobs.Store(&jobs) }
 
 // WatchDir shows the runs in a directory instead of a coordinator's job. Call it before Register.
-func (d *Dashboard) WatchDir(dir rundir.Reader) { d.dir = &dir }
+func (d *Dashboard) WatchDir(dir rundir.Reader) {
+	d.dir = &dir
+	d.sweeps.root = dir.Dir
+}
 
 // WatchReplicas sets the service that lists replicas.
 func (d *Dashboard) WatchReplicas(replicas coordpb.ReplicasClient) { d.replicas.Store(&replicas) }
-
-// WatchSweep adds the table and the figures of the sweep in dir. Call it before Register.
-func (d *Dashboard) WatchSweep(dir string) { d.sweeps.dir = dir }
 
 // client returns the service of the coordinator or, in a directory, of the named run.
 func (d *Dashboard) client(run string) (coordpb.JobServiceClient, error) {

@@ -145,6 +145,7 @@ func (d *Dashboard) serveEvents(w http.ResponseWriter, r *http.Request) {
 		}
 		if u.delta != nil {
 			v.Outage = ""
+			v.isUnknown = false
 			v.add(u.delta)
 		}
 
@@ -203,7 +204,7 @@ func (d *Dashboard) follow(ctx context.Context, wanted string, to chan<- update)
 	}
 
 	w := client.Watcher{
-		Request: coordpb.WatchJob{IntervalMs: int32(updateInterval.Milliseconds())},
+		Request: coordpb.WatchJob{Points: maxPoints, IntervalMs: int32(updateInterval.Milliseconds())},
 		OnUpdate: func(u *coordpb.JobUpdate) {
 			if proto.Size(u) > 0 {
 				send(update{delta: u})
@@ -220,11 +221,11 @@ func (d *Dashboard) follow(ctx context.Context, wanted string, to chan<- update)
 			send(update{err: err})
 		}
 
-		if status.Code(err) == codes.NotFound {
-			return
+		delay := retryInterval
+		if status.Code(err) == codes.NotFound { // The run may still be started.
+			delay = refreshInterval
 		}
-
-		_ = clock.Sleep(ctx, retryInterval)
+		_ = clock.Sleep(ctx, delay)
 	}
 }
 
@@ -233,7 +234,8 @@ type sender struct {
 	view  *view
 	w     io.Writer
 	flush *http.ResponseController
-	sent  map[string]string // sent holds the fragments that the browser has.
+	best  *coordpb.JobEvaluation // best is the one that the browser's chart marks.
+	sent  map[string]string      // sent holds the fragments that the browser has.
 }
 
 // send writes the changes or, if there are none, a keepalive, by which both ends detect a dead connection.
@@ -246,8 +248,10 @@ func (s *sender) send(delta *coordpb.JobUpdate) error {
 	if len(delta.GetSteps()) > 0 {
 		update.Steps = columnsOf(delta.Steps)
 	}
-	if len(delta.GetEvaluations()) > 0 {
-		update.Evaluations = pointsOf(s.view.Evaluations, s.view.Job.GetBest())
+	best := s.view.Job.GetBest()
+	if len(delta.GetEvaluations()) > 0 || !proto.Equal(best, s.best) {
+		update.Evaluations = pointsOf(s.view.Evaluations, best)
+		s.best = best
 	}
 
 	if o := s.view.Other; o != nil && !s.view.otherSent {

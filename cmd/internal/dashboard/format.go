@@ -28,7 +28,7 @@ var functions = template.FuncMap{
 	"seconds":   func(s float64) string { return duration(time.Duration(s * float64(time.Second))) },
 	"count":     format.Count[int],
 	"event":     jobview.Event,
-	"clock":     func(ns int64) string { return time.Unix(0, ns).Format(time.Stamp) },
+	"clock":     func(ns int64) string { return time.Unix(0, ns).Format(time.Stamp + " MST") },
 	"instant":   func(ns int64) string { return time.Unix(0, ns).UTC().Format(time.RFC3339) },
 	"metrics":   metricsText,
 	"score":     jobview.Score,

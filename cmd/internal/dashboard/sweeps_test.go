@@ -31,9 +31,10 @@ func text(html string) string {
 }
 
 // serveSweep serves a sweep of three seeds, of which two have scored 30 and 40. Only the first has
-// evaluated the untuned model, which scores 41.
-func serveSweep(t *testing.T) (addr string) {
-	dir := t.TempDir()
+// evaluated the untuned model, which scores 41. The served directory is relative to the sweep's.
+func serveSweep(t *testing.T, served string) (addr string) {
+	dir := filepath.Join(t.TempDir(), "sw")
+	require.NoError(t, os.Mkdir(dir, 0o755))
 	plan := sweep.Plan{Runs: []sweep.PlannedRun{{Name: "seed1"}, {Name: "seed2"}, {Name: "seed3"}}}
 	require.NoError(t, plan.Write(dir))
 	testutil.WriteFile(t, filepath.Join(dir, "scores.svg"), []byte("<svg/>"))
@@ -59,13 +60,12 @@ func serveSweep(t *testing.T) (addr string) {
 	}
 
 	var d Dashboard
-	d.WatchSweep(dir)
-	d.WatchDir(rundir.Reader{Dir: dir})
+	d.WatchDir(rundir.Reader{Dir: filepath.Join(dir, served)})
 	return serveDashboard(t, &d)
 }
 
 func TestSweepOpensWithItsReport(t *testing.T) {
-	_, html := get(t, serveSweep(t))
+	_, html := get(t, serveSweep(t, "."))
 	beforeJob, _, _ := strings.Cut(html, `<div id="head">`)
 	assert.Contains(t, text(beforeJob), "2 of 3 runs are finished")
 	assert.Contains(t, text(beforeJob), "majority class 20.00 Untuned model 41.00 DPT 0 2 35.00 ± 7.07")
@@ -74,7 +74,7 @@ func TestSweepOpensWithItsReport(t *testing.T) {
 }
 
 func TestEveryRunOfASweepHasTheUntunedBaseline(t *testing.T) {
-	addr := serveSweep(t)
+	addr := serveSweep(t, ".")
 	for _, run := range []string{"seed1", "seed2"} {
 		_, html := get(t, addr+"/?job="+run)
 		assert.Contains(t, text(html), "does not beat the untuned model (41", run)
@@ -83,11 +83,31 @@ func TestEveryRunOfASweepHasTheUntunedBaseline(t *testing.T) {
 }
 
 func TestOnlyFiguresOfASweepAreServed(t *testing.T) {
-	addr := serveSweep(t)
+	addr := serveSweep(t, ".")
 	for path, code := range map[string]int{
 		"/figures/scores.svg": 200, "/figures/other.svg": 404, "/figures/sweep.json": 404, "/figures/..%2fa.svg": 404,
+		"/figures/scores.svg?sweep=../sw": 404,
 	} {
 		r, _ := get(t, addr+path)
 		assert.Equalf(t, code, r.StatusCode, "%s: %s", path, r.Status)
 	}
+}
+
+func TestSweepInASubdirectoryKeepsItsBaselineAndTable(t *testing.T) {
+	addr := serveSweep(t, "..")
+	_, html := get(t, addr+"/?job=sw/runs/seed2")
+	assert.Contains(t, text(html), "does not beat the untuned model (41")
+	assert.Contains(t, text(html), "DPT 0 2 35.00 ± 7.07")
+	assert.Contains(t, html, `src="figures/scores.svg?sweep=sw&`)
+
+	r, _ := get(t, addr+"/figures/scores.svg?sweep=sw")
+	assert.Equal(t, 200, r.StatusCode)
+}
+
+func TestUnknownRunsAreNamed(t *testing.T) {
+	addr := serveSweep(t, ".")
+	_, html := get(t, addr+"/?job=seed9")
+	assert.Contains(t, html, `data-state="not found"`)
+	_, html = get(t, addr+"/?job=seed1&with=seed9")
+	assert.Contains(t, html, `Found no run "seed9" to compare with`)
 }

@@ -6,6 +6,7 @@ import (
 	"context"
 	"encoding/json"
 	"net/http"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -19,14 +20,14 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/coordinator/rundir"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model/hub"
 )
 
+// These constants limit the rows of tables.
 const (
-	// maxEvents limits the retained events. The other constants limit table rows.
-	maxEvents        = 2048
 	shownEvents      = 100
 	shownEvaluations = 100
 	shownJobs        = 50
@@ -47,6 +48,7 @@ type view struct {
 	Other       *coordpb.Job         // Other is the job that With names.
 	Replicas    *coordpb.ReplicaList // Replicas is nil without replication.
 
+	isUnknown  bool           // isUnknown is set if the directory has no run with the selected name.
 	inDir      bool           // inDir is set if the page follows a directory.
 	name       string         // See Dashboard.Name.
 	now        time.Time      // now is the end of the timeline.
@@ -96,13 +98,13 @@ func (v *view) add(u *coordpb.JobUpdate) {
 		v.Last = u.Steps[n-1]
 	}
 	v.Last = cmp.Or(v.Job.GetComputed(), v.Last)
-	v.Evaluations = append(v.Evaluations, u.Evaluations...)
+	v.Evaluations = rundir.MergeEvaluations(v.Evaluations, u)
 	if u.Cluster != nil {
 		v.Cluster = u.Cluster
 	}
 
 	v.Events = append(v.Events, u.Events...)
-	v.Events = v.Events[max(0, len(v.Events)-maxEvents):]
+	v.Events = v.Events[max(0, len(v.Events)-rundir.MaxEvents):]
 	if v.Over() || v.inDir && v.Cluster == nil {
 		v.Cluster = nil
 		v.Replicas = nil
@@ -113,6 +115,7 @@ func (v *view) add(u *coordpb.JobUpdate) {
 func (v *view) interrupt(err error) {
 	v.Cluster = nil
 	v.Replicas = nil
+	v.isUnknown = status.Code(err) == codes.NotFound
 	if !v.Over() {
 		v.Outage = explain(err)
 	}
@@ -129,6 +132,10 @@ func (v *view) Connection() string {
 	switch {
 	case v.Over():
 		return "ended"
+	case v.isUnknown:
+		return "not found"
+	case v.StatusOf(v.Job) == outputs.Stopped:
+		return outputs.Stopped
 	case v.Outage != "", v.Running() && v.inDir && v.Cluster == nil:
 		return "reconnecting…"
 	}
@@ -191,7 +198,8 @@ func (v *view) baselines() (list []baseline) {
 	trivial := parseScores(v.Job.GetMajority())
 	untuned := parseScores(v.WithBaselines().GetUntuned())
 	untuned.Name = jobview.BaselineName(v.Job, jobview.Untuned)
-	initial := parseScores(jobview.InitialEvaluation(v.Job).GetMetrics())
+	evaluated := &coordpb.Job{Spec: v.Job.GetSpec(), Evaluations: v.Evaluations} // A stream sends them apart.
+	initial := parseScores(jobview.InitialEvaluation(evaluated).GetMetrics())
 	initial.Name = jobview.Initial
 	for _, b := range []dataset.Baseline{initial, untuned, trivial} {
 		if score, ok := spec.ScoreOf(b.Metrics); ok {
@@ -407,13 +415,15 @@ func (v *view) Jobs() []*coordpb.Job {
 func (v *view) MoreJobs() int { return max(0, len(v.list.Jobs)-shownJobs) }
 
 // Sweep returns the sweep that the job belongs to, or nil.
-func (v *view) Sweep() *sweepView { return v.sweeps.get(v.list) }
+func (v *view) Sweep() *sweepView { return v.sweeps.get(v.list, v.Job.GetName()) }
 
 // OpensWithSweep reports whether the comparison precedes the job, because the URL selects no run.
-func (v *view) OpensWithSweep() bool { return v.Selected == "" && v.Sweep() != nil }
+func (v *view) OpensWithSweep() bool {
+	return v.Selected == "" && v.list != nil && v.list.RunNumbers != nil
+}
 
 // OpensWithRuns reports whether the list of runs precedes the job, because the URL selects none of them.
-func (v *view) OpensWithRuns() bool { return v.Selected == "" && v.HasRuns() && v.Sweep() == nil }
+func (v *view) OpensWithRuns() bool { return v.Selected == "" && v.HasRuns() && !v.OpensWithSweep() }
 
 // WithBaselines returns the job, which may be nil. In a sweep, it has the untuned model of the sweep's
 // table, because only one of the runs evaluates that.
@@ -422,7 +432,7 @@ func (v *view) WithBaselines() *coordpb.Job {
 	if v.Job == nil || sweep == nil || sweep.Err != nil {
 		return v.Job
 	}
-	untuned := sweep.Untuned(v.Job.Name)
+	untuned := sweep.Untuned(filepath.Base(v.Job.Name))
 	if untuned == nil {
 		return v.Job
 	}
@@ -438,6 +448,12 @@ func (v *view) LastEvaluations() []*coordpb.JobEvaluation {
 	slices.Reverse(last)
 	return last
 }
+
+// OlderEvaluations returns the number of those that LastEvaluations omits.
+func (v *view) OlderEvaluations() int { return max(0, len(v.Evaluations)-shownEvaluations) }
+
+// OlderEvents returns the number of those that LastEvents omits.
+func (v *view) OlderEvents() int { return max(0, len(v.Events)-shownEvents) }
 
 // LastEvents returns recent events, newest first.
 func (v *view) LastEvents() []*coordpb.ClusterEvent {

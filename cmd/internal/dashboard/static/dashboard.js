@@ -45,8 +45,8 @@ function morph(old, next) {
 
 const fields = ['step', 'loss', 'lr', 'norm', 'tokens'];
 const emptySteps = () => Object.fromEntries(fields.map((f) => [f, []]));
-// Above this limit, the series is downsampled by half.
-const maxPoints = 6000;
+// The server thins a history to this many points. A page asks for it again after half as many more.
+const maxPoints = 4000;
 
 let job = '';
 let run = ''; // This is the job's name in a directory.
@@ -56,32 +56,45 @@ let marks = []; // These are the lost workers and the leader changes.
 let scoreName = 'score';
 let baselines = []; // The stronger one is first.
 let other = null; // This is the job to compare with.
+let added = 0; // This counts the points since the server last thinned the history.
 let zoom = null; // When zoomed, this is {min, max, steps}.
 
-function append(batch) {
-  for (const f of fields) steps[f].push(...batch[f]);
-  if (steps.step.length > maxPoints) {
-    const last = steps.step.length - 1;
-    for (const f of fields) steps[f] = steps[f].filter((_, i) => i % 2 === 0 || i === last);
-  }
+// joined returns some steps, followed by those of a second list that come after them, up to a limit.
+function joined(first, second, limit = Infinity) {
+  const isLater = (_, i) => second.step[i] > (first.step.at(-1) ?? 0) && second.step[i] <= limit;
+  return Object.fromEntries(fields.map((f) => [f, first[f].concat(second[f].filter(isLater))]));
 }
 
-async function fetchSteps(of, after, through, points) {
-  const response = await fetch(`steps?${new URLSearchParams({ job: of, after, through, points })}`);
-  if (!response.ok) throw new Error(await response.text());
-  return { ...emptySteps(), ...await response.json() };
+// fetchSteps returns null if the server does not answer. The page then draws the points that it has.
+async function fetchSteps(after, through) {
+  const query = new URLSearchParams({ job: run, after, through, points: maxPoints });
+  const response = await fetch(`steps?${query}`).catch(() => null);
+  const part = response?.ok && await response.json().catch(() => null);
+  return part?.step.length ? part : null;
+}
+
+// thin replaces the history with the one that a fresh page would get.
+async function thin() {
+  added = 0;
+  const thinned = job;
+  const part = await fetchSteps(0, steps.step.at(-1));
+  if (!part || thinned !== job) return;
+  steps = joined(part, steps);
+  draw();
 }
 
 // ---- charts
 
-// smooth returns an exponential moving average over about 2% of the points.
-function smooth(values) {
-  const keep = 1 - 1 / Math.max(1, values.length / 50);
+// smooth returns an exponential moving average over about 2% of the steps. A point weighs as much as
+// the steps that it stands for, because the latest points are denser than the thinned ones.
+function smooth(at, values) {
+  const keep = 1 - 1 / Math.max(1, (at.at(-1) - at[0] + 1) / 50);
   let sum = 0;
   let weight = 0;
-  return values.map((v) => {
-    sum = sum * keep + v;
-    weight = weight * keep + 1;
+  return values.map((v, i) => {
+    const gap = i ? at[i] - at[i - 1] : 1;
+    sum = sum * keep ** gap + v * gap;
+    weight = weight * keep ** gap + gap;
     return sum / weight;
   });
 }
@@ -103,10 +116,10 @@ const splitsOf = (list) => [...new Set(list.map((e) => e.split))];
 function noisy(s, field, name, color) {
   const list = [
     { name, color, data: [s.step, s[field]], faint: true },
-    { name: 'moving average', color, data: [s.step, smooth(s[field])], width: 2 },
+    { name: 'moving average', color, data: [s.step, smooth(s.step, s[field])], width: 2 },
   ];
   if (!other) return list;
-  const data = [other.step, smooth(other[field])];
+  const data = [other.step, smooth(other.step, other[field])];
   return [...list, { name: `${parameters.get('with')} moving average`, color: '--other', data, width: 1.5, dash: true }];
 }
 
@@ -296,7 +309,7 @@ function draw() {
   drawPending = true;
   requestAnimationFrame(() => {
     drawPending = false;
-    const shown = zoom?.steps ?? steps;
+    const shown = zoom?.steps ? joined(zoom.steps, steps, Math.ceil(zoom.max) + 1) : steps;
     const onePoint = steps.step.at(-1) === 1 && !other && $('head').querySelector('.pill.finished'); // A fitted head has no curve.
     $('charts').hidden = Boolean(onePoint) || steps.step.length === 0 && evaluations.length === 0;
     if ($('charts').hidden) return;
@@ -334,14 +347,10 @@ async function setZoom(to) {
   zoom = to && { ...to, min: Math.max(0, to.min) };
   draw();
   if (!zoom) return;
-  try {
-    const part = await fetchSteps(run, Math.max(0, Math.floor(zoom.min) - 1), Math.ceil(zoom.max) + 1, 4000);
-    if (request !== zooming) return;
-    zoom.steps = part;
-    draw();
-  } catch (error) {
-    live(false, error.message);
-  }
+  const part = await fetchSteps(Math.max(0, Math.floor(zoom.min) - 1), Math.ceil(zoom.max) + 1);
+  if (!part || request !== zooming) return;
+  zoom.steps = part;
+  draw();
 }
 
 new ResizeObserver(() => {
@@ -366,9 +375,14 @@ function applyMessage(message) {
     job = message.job;
     run = message.run;
     steps = emptySteps();
+    added = 0;
     evaluations = [];
+    if (message.first) other = null;
   }
-  if (message.steps) append(message.steps);
+  if (message.steps) {
+    if (steps.step.length > 0) added += message.steps.step.length;
+    steps = joined(steps, message.steps);
+  }
   if (message.evaluations) evaluations = message.evaluations;
   if (message.other) other = { ...emptySteps(), ...message.other.steps, evaluations: message.other.evaluations ?? [], scoreName: message.other.scoreName };
   for (const [id, html] of Object.entries(message.parts ?? {})) patch($(id), html);
@@ -376,6 +390,8 @@ function applyMessage(message) {
   scoreName = message.scoreName;
   baselines = message.baselines ?? [];
   if (message.parts?.head) live(state() === 'live', state());
+  const isFinal = state() !== 'live' && added > 0 && steps.step.at(-1) > maxPoints;
+  if (added > maxPoints / 2 || isFinal) thin();
   document.title = `${$('head').querySelector('h1').firstChild.data.trim()} · dpt`;
   draw();
 }
