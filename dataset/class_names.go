@@ -123,6 +123,9 @@ func (c *labelColumn) nameNumbers(classes map[string]int, chosen []string) (map[
 
 	// With one name for each number, those may start anywhere, as ratings from 1 to 5 do.
 	sorted := slices.Sorted(maps.Keys(numbers))
+	if c.fileNames == nil && len(sorted) == len(names)+1 && sorted[0] == -1 { // It then marks unlabeled rows.
+		sorted = sorted[1:]
+	}
 	namesEach := c.fileNames == nil && len(sorted) == len(names)
 	named := map[string]string{}
 	for rank, number := range sorted {

@@ -127,7 +127,7 @@ func TestInferLabels(t *testing.T) {
 		{`0 & 1 & null & NaN & "" & "nan" & "?" & "NA" & -100`, `[0 1] ["0" "1"]`, "rows=7"},
 		{`"a" & "b" & -1`, `[a b] ["a" "b"]`, "rows=1"},
 		{`"a" & "b" & "None"`, `[None a b] ["b" "None"]`, "often means unlabeled"},
-		{often(`0 & 1 & 2`) + `-1`, `[0 1 2] ["1" "2"]`, "rows=1"},
+		{often(`0 & 1 & 2`) + `-1`, "may be a class or mark unlabeled rows", ""},
 		{often(`-1 & 0 & 1`) + `-1`, `[-1 0 1] ["1" "-1"]`, "often means unlabeled"},
 		{`-1 & 1`, `[-1 1] ["-1" "1"]`, ""},
 		{`2.5 & 2.5 & 1 & 1`, "continuous scores", ""},

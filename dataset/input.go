@@ -72,7 +72,7 @@ func (in *Input) Each(visit func(Row) error) error {
 	for {
 		o, err := in.reader.Next()
 		if errors.Is(err, io.EOF) {
-			return nil
+			return in.checkHeader()
 		}
 		if err == nil {
 			err = o.Err()
@@ -88,6 +88,14 @@ func (in *Input) Each(visit func(Row) error) error {
 			return setting.Errorf("%s: %w", in.at(), err)
 		}
 	}
+}
+
+// checkHeader returns an error if a table has none of the fields. Its only line is then a row, and no header.
+func (in *Input) checkHeader() error {
+	if table := in.Table(); table != nil && table.Columns != nil && !table.HasFields() {
+		return fmt.Errorf("%s: the columns of the task are %w from the header", in.name, ErrMissing)
+	}
+	return nil
 }
 
 // at locates the last row.

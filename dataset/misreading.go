@@ -29,7 +29,7 @@ func Misreading(fsys fs.FS, task Task, split string) (cause string, _ error) {
 	}
 
 	if r.split == splitTrain && d.SplitColumn == "" && !task.spec.superGLUE {
-		r.extra, r.marks = splitColumns, newSplitMarks(d.Answer)
+		r.watchSplits(files)
 	}
 	r.visit = func(o rows.Object) {
 		if cause == "" {

@@ -345,19 +345,20 @@ func (f countingFile) Read(p []byte) (int, error) {
 }
 
 func TestInferenceAndBothSplitsShareOnePass(t *testing.T) {
-	data := "text,label\n"
-	for i := range 200 {
-		data += fmt.Sprintf("row %d,class %d\n", i, i%2)
+	data := []byte("text,label,notes\n")
+	for i := range 2000 {
+		data = fmt.Appendf(data, "row %d,class %d,%s\n", i, i%2, strings.Repeat("x", 1000))
 	}
 	read := 0
-	fsys := namedFS{FS: countingFS{fstest.MapFS{"train.csv": {Data: []byte(data)}}, &read}, dir: "data"}
+	fsys := namedFS{FS: countingFS{fstest.MapFS{"train.csv": {Data: data}}, &read}, dir: "data"}
 
 	d, err := InferConfig(fsys, TaskConfig{Name: "x", Source: "{text}", Answer: "label"}, Inference{Classify: true})
 	require.NoError(t, err)
 	task := must(NewTask(d))
 	train, val := must(Load(fsys, task, splitTrain, "")), must(Load(fsys, task, splitVal, ""))
-	assert.Len(t, val.Eval, 200-len(train.Train))
-	assert.Equal(t, len(data), read)
+	assert.Len(t, val.Eval, 2000-len(train.Train))
+	const firstRows = 256 << 10 // They are searched for a column of splits.
+	assert.InDelta(t, len(data), read, firstRows)
 }
 
 func TestMisreadingNamesWhatEarlierReleasesGotWrong(t *testing.T) {

@@ -144,7 +144,7 @@ func (c Config) Load(ctx context.Context, tasks []dataset.Task) (splits []Split,
 			s := c.Run.Spec
 			sameSplit := s.Task == task.Name() && s.Template == string(split.Template) && s.EvalSplit == split.Name
 			if sameSplit && s.EvalDigest != ids.Digest(split.Digest).String() {
-				c.Logger.Warn("these are not the examples that the run evaluated under this name", "split", split.Name)
+				c.warnOfOtherRows(split.Name)
 			}
 		}
 
@@ -228,6 +228,11 @@ func (c Config) loadSplit(
 ) (*dataset.Split, error) {
 	switch {
 	case file == "":
+		if task.Config().Holdout && task.Name() == dataset.Custom { // Training had no validation files.
+			if found, _ := dataset.HasSplit(fsys, task.WithoutHoldout(), "val"); found && !c.isRunData() {
+				task = task.WithoutHoldout()
+			}
+		}
 		return c.read(fsys, task, c.splitName())
 	case c.Split == "":
 		return c.loadWholeFile(fsys, file, task)
@@ -246,6 +251,21 @@ func (c Config) loadSplit(
 		return nil, errCrossValidated
 	}
 	return nil, fmt.Errorf("%w; omit --split to evaluate all rows of a file", err)
+}
+
+func (c Config) isRunData() bool {
+	return c.Run != nil && c.Run.Settings != nil && isDataOf(*c.Run.Settings, c.Data)
+}
+
+// warnOfOtherRows reports that a split is not the one that the run evaluated, with the cause if that is known.
+func (c Config) warnOfOtherRows(split string) {
+	attrs := []any{"split", split}
+	if s := c.Run.Settings; s != nil {
+		if cause := run.CheckReading(*s); cause != nil {
+			attrs = append(attrs, "cause", cause)
+		}
+	}
+	c.Logger.Warn("these are not the examples that the run evaluated under this name", attrs...)
 }
 
 // loadWholeFile reads all rows of a file, or the test table of a JSON document.

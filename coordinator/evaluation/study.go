@@ -131,11 +131,7 @@ func (s Study) load(ctx context.Context, r *run.Run) ([]Split, error) {
 	}
 
 	for i, task := range tasks {
-		dialect := task.Config().Dialect
-		if dialect.Encoding != "" { // That of the training files would garble another file.
-			dialect.Encoding = ""
-			tasks[i] = task.WithDialect(dialect)
-		}
+		tasks[i] = ForData(task, r, rows.Data)
 	}
 	splits, err := rows.Load(ctx, tasks)
 	for _, split := range splits {

@@ -1,6 +1,7 @@
 package job
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -9,6 +10,8 @@ import (
 	"io/fs"
 	"log/slog"
 	"os"
+	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/dptune/dpt/coordinator/ids"
@@ -63,21 +66,24 @@ type SavedAdapter struct {
 	Optimizer *SavedOptimizer `json:",omitempty"`
 }
 
-// QueryPrefix precedes each input of the E5 encoders.
-const QueryPrefix = "query: "
-
 // SavedTask describes the first task on which an adapter was trained.
 type SavedTask struct {
 	Template string
 	BuiltIn  bool
-	// HasQueryPrefix is set if the task's inputs start with QueryPrefix.
-	HasQueryPrefix bool
-	// HasPrefix is set if columns defined the task, and any text precedes them. Like the labels, the
-	// text is not part of a description.
-	HasPrefix bool
+	Name     string `json:",omitempty"`
+	// Source, Answer and TargetList are those of a task that is not built in and has no conversations.
+	Source     string `json:",omitempty"`
+	Answer     string `json:",omitempty"`
+	TargetList string `json:",omitempty"`
+	// MaxSourceLength and MaxTargetLength are zero if the adapter does not record them.
+	MaxSourceLength int `json:",omitempty"`
+	MaxTargetLength int `json:",omitempty"`
+	// Runs of formats 8 to 10 have stored HasQueryPrefix and HasPrefix instead of Source.
+	HasQueryPrefix bool `json:",omitempty"`
+	HasPrefix      bool `json:",omitempty"`
 	// Labels is a digest, because a task may have thousands of them, and job.json records this value.
 	Labels string
-	// Classes holds the labels themselves if columns defined the task.
+	// Classes holds the labels themselves, unless the task is built in.
 	Classes []dataset.Label `json:",omitempty"`
 }
 
@@ -187,30 +193,30 @@ func InspectAdapter(path string) (*SavedAdapter, error) {
 		Optimizer:  savedOptimizer(file.Metadata),
 	}
 	if tasks != nil {
-		first := tasks[0]
-		saved.Task = &SavedTask{
-			Template:       string(template),
-			BuiltIn:        first.Embedded(),
-			HasQueryPrefix: strings.HasPrefix(first.Config().Source, QueryPrefix),
-			HasPrefix:      hasPrefix(first),
-			Labels:         labelsDigest(first),
-		}
-		if first.Name() == dataset.Custom {
-			saved.Task.Classes = first.Config().Labels
-		}
+		saved.Task = savedTask(tasks[0], template, file.Metadata)
 	}
 	return saved, nil
 }
 
-// hasPrefix computes SavedTask.HasPrefix. Several columns are labeled with their names, which is
-// not a prefix.
-func hasPrefix(task dataset.Task) bool {
-	fields, _ := task.Fields(dataset.DPT) // Every task has this template.
-	if task.Name() != dataset.Custom || task.Conversational() {
-		return false
+func savedTask(task dataset.Task, template dataset.Template, metadata map[string]string) *SavedTask {
+	saved := &SavedTask{
+		Template: string(template), BuiltIn: task.Embedded(), Name: task.Name(), Labels: labelsDigest(task),
 	}
-	before, _, _ := strings.Cut(task.Config().Source, "{"+fields[0]+"}")
-	return before != "" && (len(fields) == 1 || before != fields[0]+": ")
+	saved.MaxSourceLength, _ = strconv.Atoi(metadata["max_source_length"]) // Zero stands for a missing length.
+	saved.MaxTargetLength, _ = strconv.Atoi(metadata["max_target_length"])
+	if task.Embedded() || task.Conversational() {
+		return saved
+	}
+
+	config := task.Config()
+	saved.Source = cmp.Or(config.Templates[template].Source, config.Source)
+	saved.Answer = config.Answer
+	saved.TargetList = config.TargetList
+	saved.Classes = slices.Clone(config.Labels)
+	for i, target := range task.Labels(template) {
+		saved.Classes[i].Target = target
+	}
+	return saved
 }
 
 func tensorsDigest(file adapter.File) string {

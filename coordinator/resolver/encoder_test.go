@@ -111,7 +111,7 @@ func TestInputPrefix(t *testing.T) {
 		"a cached snapshot":   {model: snapshot, want: "query: {text}"},
 		"another encoder":     {model: "sentence-transformers/all-MiniLM-L6-v2", want: "{text}"},
 		"an instruction E5":   {model: "intfloat/multilingual-e5-large-instruct", want: "{text}"},
-		"an adapter with it":  {model: "copy", initial: &job.SavedTask{HasQueryPrefix: true}, want: "query: {text}"},
+		"an adapter with it":  {model: "copy", initial: &job.SavedTask{Source: "query: {text}"}, want: "query: {text}"},
 		"a chosen prefix":     {prefix: new("{a}: "), want: "{{a}}: {text}"},
 		"an empty prefix":     {prefix: new(""), want: "{text}"},
 		"an adapter without":  {initial: &job.SavedTask{}, want: "{text}"},

@@ -1,6 +1,7 @@
 package resolver
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/dptune/dpt/coordinator/job"
@@ -61,6 +62,48 @@ func (r *resolver) inheritedTemplate() candidate[string] {
 	hasTemplate := job.AllHaveTemplate(r.tasks, dataset.Template(trained.Template))
 	applies := trained.BuiltIn == r.tasks[0].Embedded() && hasTemplate
 	return when(applies, because(trained.Template, FromInitialAdapter))
+}
+
+// inheritedWording returns the adapter's source prefix. It gives a task that columns define the rest of
+// the adapter's source too. A task config has its own, and gets the prefix if that was all that it lacked.
+func (r *resolver) inheritedWording() candidate[string] {
+	if r.initial == nil || r.initial.Task == nil || r.initial.Task.Source == "" || r.hasConversations() {
+		return candidate[string]{}
+	}
+
+	trained := r.initial.Task.Source
+	if r.columnTask == nil {
+		prefix, isRest := dataset.PrefixOver(trained, r.tasks[0].Config().Source)
+		return when(isRest, because(prefix, FromInitialAdapter))
+	}
+
+	prefix, source := dataset.WordedLike(trained, r.TaskConfigs[0].Source)
+	r.TaskConfigs[0].Source = source
+	return because(prefix, FromInitialAdapter)
+}
+
+// inheritedLengths applies if the job has the adapter's built-in task, or if both have tasks of the user.
+// The length of the targets also needs the same column of answers, because it would truncate others.
+func (r *resolver) inheritedLengths() (source, target candidate[int]) {
+	if r.initial == nil || r.initial.Task == nil {
+		return source, target
+	}
+
+	trained, task := r.initial.Task, r.tasks[0]
+	isSame := trained.Name == task.Name() || !trained.BuiltIn && !task.Embedded()
+	hasAnswers := trained.Answer == task.Config().Answer || trained.Source == "" && trained.Name == task.Name()
+	source = when(isSame && trained.MaxSourceLength > 0, because(trained.MaxSourceLength, FromInitialAdapter))
+	target = when(isSame && hasAnswers && trained.MaxTargetLength > 0,
+		because(trained.MaxTargetLength, FromInitialAdapter))
+	return source, target
+}
+
+// inheritTargetList returns columns that read a list as the initial adapter read that same column.
+func inheritTargetList(columns Columns, initial *job.SavedAdapter) *Columns {
+	if initial != nil && initial.Task != nil && columns.Target == initial.Task.Answer {
+		columns.TargetList = cmp.Or(columns.TargetList, initial.Task.TargetList)
+	}
+	return &columns
 }
 
 // inheritedHead returns the adapter's kind of head, if the job's task allows it.

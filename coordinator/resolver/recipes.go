@@ -90,11 +90,10 @@ func (r *resolver) isShortDPT() bool {
 }
 
 // isInputDPTOnOwnData reports whether the user asks the standard recipe for the paper's method, on a T5
-// that answers a task outside SuperGLUE in text. A job that names neither a method nor its layers is
-// excluded, so that its result is the same as in earlier versions.
+// that answers a task outside SuperGLUE in text.
 func (r *resolver) isInputDPTOnOwnData() bool {
-	named := r.request.Method != "" || r.request.PromptLayers != ""
-	inputDPT := named && r.isLowRankPrompt() && !isPerLayer(r.requestedPromptLayers().value)
+	layers := r.requestedPromptLayers()
+	inputDPT := r.isLowRankPrompt() && layers.applies() && !isPerLayer(layers.value)
 	return inputDPT && r.teachesT5ANewTask()
 }
 
@@ -428,19 +427,16 @@ const (
 	multilingualEncoder = "sentence-transformers/paraphrase-multilingual-MiniLM-L12-v2"
 )
 
-// e5Names matches the encoders that were trained with job.QueryPrefix before every text, with an
+// e5Names matches the encoders that were trained with "query: " before every text, with an
 // optional revision. Their model cards recommend it for classification, but no file records it.
 var e5Names = regexp.MustCompile(`^intfloat/(multilingual-)?e5-(small|base|large)(-v2)?(@.*)?$`)
 
 // defaultSourcePrefix returns the text before each input of a task that the columns define.
 func (r *resolver) defaultSourcePrefix() candidate[string] {
-	if r.columnTask == nil || r.hasConversations() {
+	if r.columnTask == nil || r.hasConversations() || r.initial != nil && r.initial.Task != nil {
 		return candidate[string]{}
 	}
-	if r.initial != nil && r.initial.Task != nil {
-		return when(r.initial.Task.HasQueryPrefix, because(job.QueryPrefix, FromInitialAdapter))
-	}
-	return when(e5Names.MatchString(hub.NameOf(r.Model)), because(job.QueryPrefix, "E5 was trained with it"))
+	return when(e5Names.MatchString(hub.NameOf(r.Model)), because("query: ", "E5 was trained with it"))
 }
 
 // maxForeignShare is the highest dataset.Training.ForeignShare for the English encoder. It is low

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/setting"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/hub"
@@ -87,6 +88,9 @@ func (r *Run) migrate(data []byte) {
 	}
 	if s.Format <= 10 && s.TaskConfigs != nil {
 		s.Reading.ValidatesOnDefaultName = true
+	}
+	if a := s.InitialAdapter; a != nil && a.Task != nil && a.Task.HasQueryPrefix && s.Task == dataset.Custom {
+		a.Task.Source = "query: {text}"
 	}
 	if s.Format <= 9 && r.Choices == nil {
 		r.deriveChoices()

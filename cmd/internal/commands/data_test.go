@@ -82,7 +82,7 @@ func TestPredictReadsWhatTrains(t *testing.T) {
 		stdin, args string
 		lines       int
 	}{
-		{rows, "--format csv --encoding latin1", 6},
+		{rows, "--format csv --encoding latin1 --columns text,label", 6},
 		{"", "--encoding latin1 --data " + data, 5},
 		{"\"caf\xe9, noir\"\n", "--encoding latin1", 1},
 		{`{"text": "café, noir", "label": NaN}`, "", 1},

@@ -14,7 +14,6 @@ import (
 	"github.com/dptune/dpt/coordinator/evaluation"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/resolver"
-	"github.com/dptune/dpt/coordinator/run"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model/hub"
 )
@@ -26,11 +25,12 @@ func (f *evalOptions) selectTasks(ctx context.Context, cmd *cli.Command, stderr 
 	if err != nil {
 		return nil, err
 	}
-	if f.adapter != "" {
-		f.run, _ = run.Open(filepath.Dir(f.adapter)) // An adapter need not be in a run's directory.
-	}
+	f.run = recorded.run
 
-	tasks := recorded.tasks
+	var tasks []dataset.Task
+	for _, task := range recorded.tasks {
+		tasks = append(tasks, evaluation.ForData(task, f.run, f.data))
+	}
 	switch {
 	case f.valData != "" && (f.data == "" || !strings.HasPrefix(f.split, "val")):
 		return nil, cmd.Usagef("--val-data is the validation split of the training data in --data; to evaluate " +

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"log/slog"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -13,6 +14,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/resolver"
+	"github.com/dptune/dpt/coordinator/run"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/model/adapter"
@@ -114,6 +116,7 @@ func (f *pipelineFlags) textDefaults(ctx context.Context) pipeline.Lengths {
 
 // trainingRecord holds what an adapter's metadata says about its inputs. The zero value is a base model's.
 type trainingRecord struct {
+	run        *run.Run // run is nil unless the adapter is in a run's directory.
 	tasks      []dataset.Task
 	template   dataset.Template // template is empty if it is not recorded.
 	hasLengths bool
@@ -131,14 +134,9 @@ func readTrainingRecord(path string) (trainingRecord, error) {
 
 	metadata := saved.Metadata
 	tasks, _, err := dataset.DescribedTasks(metadata)
-	for i, task := range tasks {
-		// Any bytes are valid in most encodings, so that of the training files would garble other files.
-		if dialect := task.Config().Dialect; dialect.Encoding != "" {
-			dialect.Encoding = ""
-			tasks[i] = task.WithDialect(dialect)
-		}
-	}
+	itsRun, _ := run.Open(filepath.Dir(path)) // An adapter need not be in a run's directory.
 	return trainingRecord{
+		run:        itsRun,
 		tasks:      tasks,
 		template:   dataset.Template(metadata[dataset.TemplateKey]),
 		hasLengths: metadata["max_source_length"] != "" && metadata["max_target_length"] != "",

@@ -97,7 +97,9 @@ func TestEmptyCellsOfOneColumnArePredicted(t *testing.T) {
 }
 
 func TestReadingWithoutHeaderIsReported(t *testing.T) {
-	run, _ := notesRun(t, dataset.Dialect{Columns: []string{"text", "label"}})
+	run, _ := notesRun(t, dataset.Dialect{})
+	config := cmdtest.WriteFile(t, run, "notes.toml", "name = 'notes'\nsource = 'note: {text}'\nanswer = 'label'\n"+
+		"labels = ['early', 'late']\ncolumns = ['text', 'label']")
 	for _, tc := range []struct {
 		text  string
 		flags []string
@@ -108,7 +110,7 @@ func TestReadingWithoutHeaderIsReported(t *testing.T) {
 		{text: "id,text\n7,a\n"},
 	} {
 		file := cmdtest.WriteFile(t, run, "rows.csv", tc.text)
-		code, _, stderr := cmdtest.Run(t, nil, append([]string{"predict", run, file}, tc.flags...)...)
+		code, _, stderr := cmdtest.Run(t, nil, append([]string{"predict", run, file, "--task", config}, tc.flags...)...)
 		assert.Zerof(t, code, "%+v: %q", tc, stderr)
 		assert.Equalf(t, tc.warns, strings.Contains(stderr, "without a header"), "%+v", tc)
 	}

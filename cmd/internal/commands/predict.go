@@ -2,11 +2,13 @@ package commands
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
+	"github.com/dptune/dpt/coordinator/evaluation"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model/pipeline"
 )
@@ -22,13 +24,14 @@ type predictOptions struct {
 	showSource   bool
 	search       generationFlags
 	columns      columnFlags
+	trained      *trainingRecord    // trained is nil unless the task is one that the adapter records.
 	fields       map[string]*string // values of the per-field flags
 }
 
 // predictCommand returns the "dpt predict" command.
 func predictCommand() *cli.Command {
 	f := predictOptions{fields: map[string]*string{}}
-	cmd := cli.NewCommand("dpt predict", "RUN [TEXT | FILE] [--FIELD TEXT ...]",
+	cmd := cli.NewCommand("dpt predict", "RUN [TEXT | FILE | DIR | -] [--FIELD TEXT ...]",
 		"Predict labels or generate text for TEXT, for each row of a data file, or for each line of standard input. "+
 			"A line is plain text, or a JSON object with the task's fields. A terminal shows the most probable "+
 			"labels, and a pipe gets JSON lines.")
@@ -57,13 +60,13 @@ func predictCommand() *cli.Command {
 	f.bind(cmd)
 	g := cmd.Group("Task")
 	g.String(&f.task, "task", "use `TASK`: "+strings.Join(dataset.Tasks(), ", ")+", or a task config FILE.toml",
-		flags.CheckTasks).DefaultText("the adapter's task").Complete(dataset.Tasks()...)
+		flags.CheckTasks, oneTask).DefaultText("the adapter's task").Complete(dataset.Tasks()...)
 	g.String(&f.template, "template", "format rows with template `NAME`: dpt, t5, or one from the task config").
 		DefaultText("the adapter's, or as in dpt train")
 	flags.BindSourcePrefix(g, &f.sourcePrefix).DefaultText("the adapter's")
 	g = cmd.Group("Input and output")
-	g.String(&f.data, "data", "read the rows of `FILE`, in any format that training reads", cli.ExistingFile).
-		DefaultText("standard input")
+	g.String(&f.data, "data", "read the rows of `PATH`: a file in any format that training reads, or the test "+
+		"split of a directory", existingOrDash).DefaultText("standard input")
 	g.Choice(&f.format, "format", "read standard input in this format; text takes each line literally, jsonl "+
 		"also prints JSON on a terminal, and csv and tsv print the rows with their predictions",
 		"text", "jsonl", "csv", "tsv").DefaultText("text or JSON")
@@ -97,10 +100,19 @@ func predictCommand() *cli.Command {
 	return cmd
 }
 
-// splitArgs separates RUN from TEXT or FILE. With --adapter, a single argument is the input, unless
-// it is a directory. That is more likely a second RUN than a text, and is refused as one.
+// oneTask rejects a list of tasks, because a row does not say to which of them it belongs.
+func oneTask(name string) error {
+	if strings.Contains(name, ",") {
+		return errors.New("want one task; run the command once for each")
+	}
+	return nil
+}
+
+// splitArgs separates RUN from the input. With --adapter, a single argument is the input, unless it is
+// the directory of a second RUN, which is refused as one.
 func splitArgs(args []string, hasAdapter bool) (run, input []string) {
-	if len(args) == 0 || hasAdapter && len(args) == 1 && cli.ExistingDir(args[0]) != nil {
+	isRun := func(path string) bool { return cli.ExistingDir(path) == nil && flags.CheckRun(path) == nil }
+	if len(args) == 0 || hasAdapter && len(args) == 1 && !isRun(args[0]) {
 		return nil, args
 	}
 	return args[:1], args[1:]
@@ -129,8 +141,16 @@ func (f *predictOptions) run(ctx context.Context, cmd *cli.Command, schema *pipe
 		return err
 	}
 
-	reading := schema.Task.Config()
-	reading.Dialect, err = f.columns.dialect(cmd, schema.Task)
+	if err := f.findRows(schema.Task, cli.DefaultLog().Logger(std.Err)); err != nil {
+		return err
+	}
+
+	task := schema.Task
+	if f.trained != nil {
+		task = evaluation.ForData(task, f.trained.run, f.data)
+	}
+	reading := task.Config()
+	reading.Dialect, err = f.columns.dialect(cmd, task)
 	if err != nil {
 		return err
 	}

@@ -125,6 +125,10 @@ func (f *predictOptions) loadSchema(ctx context.Context, cmd *cli.Command, stder
 		return nil, err
 	}
 
+	if slices.Contains(recorded.tasks, task) {
+		f.trained = &recorded
+	}
+
 	hasTask := task != dataset.Task{}
 	switch {
 	case !hasTask && f.template != "":
@@ -136,7 +140,7 @@ func (f *predictOptions) loadSchema(ctx context.Context, cmd *cli.Command, stder
 		if err != nil {
 			return nil, err
 		}
-	case cmd.Changed("source-prefix") && slices.Contains(recorded.tasks, task):
+	case cmd.Changed("source-prefix") && f.trained != nil:
 		return nil, cmd.Usagef(prefixIsRecorded)
 	}
 

@@ -21,7 +21,7 @@ type Dialect struct {
 func (f *Dialect) Bind(g *cli.Group) { f.bind(g) }
 
 // BindOverrides adds the flags of a command that defaults to the options of training, apart from the
-// encoding.
+// columns and the encoding.
 func (f *Dialect) BindOverrides(g *cli.Group) {
 	for _, flag := range f.bind(g) {
 		flag.DefaultText("as in training")
@@ -30,8 +30,8 @@ func (f *Dialect) BindOverrides(g *cli.Group) {
 
 // bind adds all flags, and returns those whose values a later command inherits.
 func (f *Dialect) bind(g *cli.Group) []*cli.Flag {
+	g.String(&f.columns, "columns", "assign comma-separated `NAMES` to the columns of a file without a header")
 	inherited := []*cli.Flag{
-		g.String(&f.columns, "columns", "assign comma-separated `NAMES` to the columns of a file without a header"),
 		g.String(&f.delimiter, "delimiter", "split fields at `CHARACTER`").DefaultText("detected"),
 		g.Choice(&f.quoting, "quoting", "parse quotes as in CSV, or literally", "csv", "none").
 			DefaultText("csv, or detected for TSV"),
@@ -56,6 +56,9 @@ func (f *Dialect) Changed(cmd *cli.Command) []string {
 func (f *Dialect) Apply(cmd *cli.Command, base dataset.Dialect) dataset.Dialect {
 	// Literal quotes and a quote character exclude each other, so a flag also overrides the other.
 	if f.quoting == "none" {
+		base.Quote = ""
+	}
+	if f.quoting == "csv" && base.Borrowed {
 		base.Quote = ""
 	}
 	if f.quote != "" && base.Quoting == "none" {

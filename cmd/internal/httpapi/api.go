@@ -22,7 +22,7 @@ type request struct {
 	Task                      string            `json:"task"`           // defaults to the adapter's first task
 	Inputs                    []json.RawMessage `json:"inputs"`         // texts, or rows of the task's fields
 	MaxNewTokens              *int              `json:"max_new_tokens"` // defaults to the server's limit
-	Targets                   []string          `json:"targets"`        // for /v1/score
+	Targets                   []*string         `json:"targets"`        // for /v1/score
 	ShowSource                bool              `json:"show_source"`    // include the encoder input in the response
 	pipeline.GenerationConfig                   // for /v1/generate
 }
@@ -288,7 +288,10 @@ func (s *Server) score(w http.ResponseWriter, r *http.Request) error {
 		if err := context.Cause(r.Context()); err != nil {
 			return err
 		}
-		targets[i], _, err = tokenizer.EncodeTarget(served.tokenizer, t, 0)
+		if t == nil {
+			return badRequest(`target %d is null, want a text, which may be ""`, i)
+		}
+		targets[i], _, err = tokenizer.EncodeTarget(served.tokenizer, *t, 0)
 		if err != nil {
 			return badRequest("target %d: %v", i, err)
 		}

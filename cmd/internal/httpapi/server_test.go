@@ -252,6 +252,7 @@ func TestBadRequests(t *testing.T) {
 		{"v1/classify", `{"adapter":"free","inputs":["a"]}`, 400, "no labels"},
 		{"v1/generate", `{"adapter":"free","inputs":["a"],"max_new_tokens":-1}`, 400, "want at least 1"},
 		{"v1/score", `{"adapter":"cb","inputs":["a"]}`, 400, "no targets"},
+		{"v1/score", `{"adapter":"cb","inputs":["a"],"targets":["b",null]}`, 400, "target 1 is null"},
 		{"v1/completions", `{"model":"cb","prompt":"a","temperature":-1}`, 400, "temperature is -1, want more than 0"},
 		{"v1/generate", `{"adapter":"cb","inputs":["a"],"top_k":3}`, 400, "require do_sample"},
 		{"v1/generate", `{"adapter":"cb","inputs":["a"],"early_stopping":true}`, 400, "require num_beams"},

@@ -370,3 +370,15 @@ func splitFlags(s job.Settings, split string) []string {
 	}
 	return []string{"--data", data, "--split", split}
 }
+
+// describeSplit names a split, with its files if they are on this machine. s may be nil.
+func describeSplit(s *job.Settings, split string) string {
+	if s == nil || s.Data == "" {
+		return split
+	}
+	files := s.FilesOf(split)
+	if files == nil {
+		return split
+	}
+	return split + " in " + dataset.DescribeFiles(files)
+}

@@ -103,9 +103,9 @@ func writeScores(w io.Writer, res *outputs.Outcome) (err error) {
 			e.Examples, res.Spec.TrainExamples)
 	} else if res.Spec.MaxEvalSamples > 0 {
 		fmt.Fprintf(w, "Scores on a sample of %d examples of split %s (for the whole split, run dpt eval):\n",
-			res.Spec.EvalExamples, e.Split)
+			res.Spec.EvalExamples, describeSplit(res.Settings, e.Split))
 	} else {
-		fmt.Fprintf(w, "Scores on the %d examples of split %s:\n", res.Spec.EvalExamples, e.Split)
+		fmt.Fprintf(w, "Scores on the %d examples of split %s:\n", res.Spec.EvalExamples, describeSplit(res.Settings, e.Split))
 	}
 
 	table := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)

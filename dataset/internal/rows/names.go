@@ -92,6 +92,8 @@ type Options struct {
 	// have. Other columns are not decoded and cannot cause an error, unless AllColumns is set.
 	Fields, Optional []string
 	AllColumns       bool
+	// textColumns also reads Parquet's columns of strings, which a table and JSON always have at hand.
+	textColumns bool
 
 	// Keys names the members of a JSON document that may hold the table, and Splits those that hold
 	// any table. If the document has only other splits, AllTables reads them all instead of failing.

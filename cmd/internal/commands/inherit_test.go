@@ -1,0 +1,194 @@
+package commands
+
+import (
+	"encoding/json"
+	"io"
+	"net/http"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/cmdtest"
+	"github.com/dptune/dpt/coordinator/run"
+	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/testutil"
+	"github.com/dptune/dpt/model/adapter"
+)
+
+// Each setting that turns a row into the model's input reaches every command that is given the adapter.
+func TestInputSettingsTravelWithTheAdapter(t *testing.T) {
+	const (
+		text   = "--data train.jsonl --text-column q --target-column a"
+		pair   = "--data train.jsonl --text-column q --text-column c --target-column a"
+		labels = "--data train.jsonl --text-column q --label-column n"
+		list   = "--data train.jsonl --text-column q --target-column items"
+		config = "--task t.toml"
+		row    = `{"q": "which lamp", "c": "hall", "a": "the left", "n": 0, "items": ["x", "y"]}`
+	)
+	t.Chdir(t.TempDir())
+	cmdtest.WriteFile(t, ".", "val.jsonl", row+"\n")
+	cmdtest.WriteFile(t, ".", "train.jsonl", `{"q": "a", "c": "b", "a": "c", "n": 0, "items": ["x"]}`+"\n"+
+		`{"q": "d", "c": "e", "a": "f", "n": 1, "items": []}`+"\n")
+	cmdtest.WriteFile(t, ".", "t.toml", "name = 't'\nsource = 'Is {q} on?'\nanswer = 'n'\n"+
+		"labels = [{data = 0, target = 'no'}, {data = 1, target = 'yes'}]\n[templates.short]\nsource = '{q}?'")
+
+	for _, c := range []struct{ name, first, again, source string }{
+		{"prefix", text + " --source-prefix find:", text, "find:which lamp"},
+		{"source length", text + " --max-source-length 4", text, "which lamp"},
+		{"target length", text + " --max-target-length 3", text, "which lamp"},
+		{"order of columns", pair, "--text-column c " + text, "q: which lamp c: hall"},
+		{"label names", labels + " --label-names off,on", labels, "which lamp"},
+		{"target list", list + " --target-list sequence", list, "which lamp"},
+		{"template", config + " --template short", config, "which lamp?"},
+		{"prefix of a task config", config + " --source-prefix find:", config, "find:Is which lamp on?"},
+		{"wording of a task config", config, labels, "Is which lamp on?"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			first, second, exported := t.TempDir(), t.TempDir(), t.TempDir()
+			train := func(flags string, args ...string) {
+				const quick = "train --steps 1 --batch-size 1 --threads 1 --head lm --metric-for-best loss "
+				cmdtest.MustRun(t, nil, append(strings.Fields(quick+flags), args...)...)
+			}
+			train("--prompt-length 2 --max-target-length 9 "+c.first, "--out", first, "--model", cmdtest.ModelDir)
+			train(c.again, "--out", second, "--init", first)
+			cmdtest.MustRun(t, nil, "export", first, "--out", exported, "--base-model", cmdtest.ModelDir)
+
+			type line struct{ Loss float64 }
+			losses := func(dir string) []line {
+				return cmdtest.JSONLines[line](t, string(testutil.ReadFile(t, dir+"/eval.jsonl")))
+			}
+			want := losses(first)[len(losses(first))-1].Loss
+			assert.InEpsilon(t, want, losses(second)[0].Loss, 1e-6, "--init")
+
+			predicted := cmdtest.MustRun(t, nil, "predict", first, "val.jsonl", "--show-source")
+			assert.Contains(t, predicted, `"source":"`+c.source+`"`)
+			for _, dir := range []string{first, exported} {
+				scored := cmdtest.JSONLines[line](t, cmdtest.MustRun(t, nil, "eval", dir, "--data", "val.jsonl"))
+				assert.InEpsilon(t, want, scored[0].Loss, 1e-6, "eval")
+			}
+			assert.Equal(t, predicted, cmdtest.MustRun(t, nil, "predict", exported, "val.jsonl", "--show-source"))
+
+			var answer struct{ Answer json.RawMessage }
+			require.NoError(t, json.Unmarshal([]byte(predicted), &answer))
+			served := askServer(t, first, answer.Answer[0] == '{', row)
+			assert.Contains(t, served, `"sources":["`+c.source+`"]`)
+			assert.Contains(t, served, string(answer.Answer))
+		})
+	}
+}
+
+// askServer serves a run, and returns its response to one row.
+func askServer(t *testing.T, dir string, classifies bool, row string) string {
+	var log testutil.Output
+	ended := make(chan int)
+	go func() {
+		args := []string{"serve", dir, "--listen", "127.0.0.1:0"}
+		ended <- cli.Run(t.Context(), cmdtest.Root(), args, cli.IO{In: strings.NewReader(""), Out: io.Discard, Err: &log})
+	}()
+	t.Cleanup(func() { <-ended })
+	require.True(t, log.Await("serving adapters"), log.String())
+
+	url := regexp.MustCompile(`msg="serving adapters" address=(\S+)`).FindStringSubmatch(log.String())[1]
+	path := "v1/generate"
+	if classifies {
+		path = "v1/classify"
+	}
+	res, err := http.Post(url+path, "application/json", strings.NewReader(`{"show_source":true,"inputs":[`+row+`]}`))
+	require.NoError(t, err)
+	defer res.Body.Close()
+	body, err := io.ReadAll(res.Body)
+	require.NoError(t, err)
+	return string(body)
+}
+
+// writeNotesAdapter writes an adapter that classifies the column "text" of files in a dialect.
+func writeNotesAdapter(t *testing.T, dialect dataset.Dialect) string {
+	task, err := dataset.NewTask(dataset.TaskConfig{
+		Name: "notes", Source: "{text}", Answer: "label", Dialect: dialect,
+		Labels: []dataset.Label{{Data: "early"}, {Data: "late"}},
+	})
+	require.NoError(t, err)
+	file := cmdtest.NewPrompt(t)
+	file.Metadata = dataset.DescribeTasks([]dataset.Task{task}, dataset.DPT)
+	require.NoError(t, adapter.Write("notes.safetensors", file))
+	return "notes.safetensors"
+}
+
+// No option that described the training files misreads another file.
+func TestLayoutOfTrainingIsNotForcedOnOtherFiles(t *testing.T) {
+	t.Chdir(t.TempDir())
+	for _, c := range []struct {
+		trained    dataset.Dialect
+		text, want string
+	}{
+		{dataset.Dialect{Columns: []string{"id", "text", "label"}}, "verse,by,mood\na,b,late\n", `"text" is missing`},
+		{dataset.Dialect{Columns: []string{"id", "text", "label"}}, "text,by,label\na,b,late\n", `:"a"`},
+		{dataset.Dialect{Encoding: "latin1"}, "text,label\né,late\n", `:"é"`},
+		{dataset.Dialect{Delimiter: "#"}, "text,label\na#b,late\n", `:"a#b"`},
+		{dataset.Dialect{Delimiter: "#"}, "text#label\na,b#late\n", `:"a,b"`},
+		{dataset.Dialect{Quote: "'"}, "text,label\n'a,b',late\n", `:"a,b"`},
+		{dataset.Dialect{Quote: "'"}, "text,label\n\"a\",late\n", "set --quoting or --quote"},
+		{dataset.Dialect{Quoting: "none"}, "text,label\n\"a\",late\n", "set --quoting or --quote"},
+	} {
+		path := writeNotesAdapter(t, c.trained)
+		cmdtest.WriteFile(t, ".", "new.csv", c.text)
+		for _, args := range []string{
+			"predict " + path + " new.csv --show-source",
+			"eval " + path + " --data new.csv --report",
+		} {
+			_, stdout, stderr := cmdtest.Run(t, nil, strings.Fields(args)...)
+			if strings.HasPrefix(args, "eval") && c.want[0] == ':' { // A report need not quote the row.
+				assert.Contains(t, stdout, `"examples":1`, "%s on %q: %s", args, c.text, stderr)
+				continue
+			}
+			assert.Contains(t, stdout+stderr, c.want, "%s on %q", args, c.text)
+		}
+	}
+}
+
+func TestLayoutOfTrainingAppliesToTheSplitsOfTheRun(t *testing.T) {
+	t.Chdir(t.TempDir())
+	cmdtest.WriteFile(t, ".", "train.tsv", "1\ta\tx\n2\tb\ty\n")
+	cmdtest.WriteFile(t, ".", "test.tsv", "3\tc\tx\n")
+	cmdtest.WriteFile(t, ".", "new.tsv", "text\tauthor\tyear\n")
+	cmdtest.MustRun(t, nil, append(strings.Fields("train --data train.tsv --columns id,verse,mood --text-column verse "+
+		"--label-column mood --steps 1 --batch-size 1 --prompt-length 2 --out run --model"), cmdtest.ModelDir)...)
+	stored, err := run.Open("run")
+	require.NoError(t, err)
+	require.NotNil(t, stored.Settings.TaskConfigs[0].Columns)
+
+	assert.Contains(t, cmdtest.MustRun(t, nil, "eval", "run", "--data", "test.tsv"), `"examples":1`)
+	assert.Contains(t, cmdtest.MustRun(t, nil, "predict", "run", "test.tsv", "--show-source"), `"source":"c"`)
+
+	code, stdout, stderr := cmdtest.Run(t, nil, "predict", "run", "new.tsv")
+	assert.NotZero(t, code, stdout)
+	assert.Contains(t, stderr, "pass --columns")
+}
+
+func TestPredictTakesNoNameOfRowsForAText(t *testing.T) {
+	t.Chdir(t.TempDir())
+	path := writeNotesAdapter(t, dataset.Dialect{})
+	data, other := t.TempDir(), t.TempDir()
+	cmdtest.WriteFile(t, data, "test.csv", "text\nin the file\n")
+	cmdtest.WriteFile(t, other, "shop_test.csv", "text\nelsewhere\n")
+
+	for _, c := range []struct {
+		args []string
+		want string
+	}{
+		{[]string{path, "-"}, `"source":"piped"`},
+		{[]string{path, "--data", "-"}, `"source":"piped"`},
+		{[]string{path, data}, `"source":"in the file"`},
+		{[]string{"--adapter", path, data}, `"source":"in the file"`},
+		{[]string{path, other}, "shop_test.csv; name the file"},
+		{[]string{"--task", "cb,rte"}, "want one task"},
+	} {
+		_, stdout, stderr := cmdtest.Run(t, strings.NewReader("piped\n"),
+			append([]string{"predict", "--show-source"}, c.args...)...)
+		assert.Contains(t, stdout+stderr, c.want, c.args)
+	}
+}

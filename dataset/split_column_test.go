@@ -1,0 +1,78 @@
+package dataset
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+	"testing/fstest"
+
+	"github.com/parquet-go/parquet-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+// phaseFiles returns the same rows in each format. Their column "phase" has the comma-separated values.
+func phaseFiles(t *testing.T, phases string) fstest.MapFS {
+	type row struct {
+		T     string `parquet:"t"`
+		L     string `parquet:"l"`
+		Phase string `parquet:"phase"`
+		Image []byte `parquet:"image"` // Reading this column would be an error.
+	}
+	var table []row
+	csv, lines := []byte("t,l,phase\n"), []byte(nil)
+	for i, phase := range strings.Split(phases, ",") {
+		r := row{fmt.Sprint("row ", i), []string{"y", "n"}[i%2], phase, []byte{0xff}}
+		table = append(table, r)
+		csv = fmt.Appendf(csv, "%s,%s,%s\n", r.T, r.L, r.Phase)
+		lines = fmt.Appendf(lines, `{"t": %q, "l": %q, "phase": %q}`+"\n", r.T, r.L, r.Phase)
+	}
+
+	var binary bytes.Buffer
+	require.NoError(t, parquet.Write(&binary, table))
+	return fstest.MapFS{"all.csv": {Data: csv}, "all.jsonl": {Data: lines}, "all.parquet": {Data: binary.Bytes()}}
+}
+
+func TestValuesMarkSplitsWhateverTheColumnIsCalled(t *testing.T) {
+	for phases, want := range map[string]string{
+		"train,train,test,test,test":       "2 rows",
+		"Testing,dev,TRAIN,TRAIN":          "2 rows",
+		"train,train,train":                "3 rows",
+		"train,test,bus,car,ship":          "5 rows",
+		"valid,invalid,valid":              "3 rows",
+		"train,train,test,tset":            `column "phase" is the string "tset"`,
+		",,,,train,train,test":             `column "phase" is the string ""`,
+		"train,train,holdout,holdout":      `column "phase" is the string "holdout"`,
+		"development,production,test,test": "4 rows",
+	} {
+		fsys := phaseFiles(t, phases)
+		for file := range fsys {
+			d, err := infer(fsys, file, io.Discard)
+			got := fmt.Sprint(err)
+			if err == nil {
+				got = fmt.Sprint(must(LoadTraining(fsys, must(NewTask(d)), "")).Len(), " rows")
+			}
+			assert.Contains(t, got, want, "%s in %s", phases, file)
+		}
+	}
+}
+
+func TestTaskConfigDoesNotTrainOnMarkedRows(t *testing.T) {
+	task := newTask(t, "name = 't'\nsource = '{t}'\nanswer = 'l'\nfiles = {train = 'all.csv'}")
+	_, err := LoadTraining(phaseFiles(t, "train,test"), task, "")
+	assert.ErrorContains(t, err, `set split_column = "phase"`)
+}
+
+func TestLabelNamesExplainARareMinusOne(t *testing.T) {
+	fsys := fstest.MapFS{"train.csv": {Data: []byte("t,l\nodd,-1\n" + strings.Repeat("a,1\nb,2\nc,3\n", 9))}}
+	for _, names := range [][]string{{"one", "two", "three"}, {"bad", "one", "two", "three"}} {
+		d, err := InferConfig(fsys, TaskConfig{Name: Custom, Source: "{t}", Answer: "l"},
+			Inference{Classify: true, HasVal: true, LabelNames: names})
+		require.NoError(t, err)
+		train := must(LoadTraining(fsys, must(NewTask(d)), ""))
+		assert.Equal(t, names, train.Task.LabelNames())
+		assert.Equal(t, 4-len(names), train.Skipped.Unlabeled)
+	}
+}
