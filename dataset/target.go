@@ -69,6 +69,10 @@ func (d TaskConfig) targetItems(o rows.Object) []string {
 	items := o.Literals(d.Answer)
 	if d.TargetList != "" && bytes.HasPrefix(raw, []byte(`"[`)) { // A CSV file holds a list as text.
 		if listed, _, certain := parseList(items[0]); certain {
+			if len(listed) > rows.MaxItems {
+				o.Fail("field %q %w", o.Path(d.Answer), rows.ErrTooManyItems)
+				return nil
+			}
 			return listed
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"io"
@@ -18,7 +19,7 @@ import (
 // documentRows reads the rows of a single JSON document. They are slices of its text.
 type documentRows struct {
 	*rowParser
-	arrays [][]byte // arrays holds the unread part of each array of rows, after its opening bracket.
+	arrays []*container // arrays holds the arrays that may have more rows.
 	number int
 }
 
@@ -50,14 +51,14 @@ func openJSON(_ fs.File, r io.Reader, opt Options) (Reader, error) {
 		if err != nil {
 			return nil, err
 		}
-		if isSQuAD(firstValue(array)) {
+		if first := firstValue(array); checkMembers(first) == nil && isSQuAD(first) {
 			questions, err := flattenSQuAD(elementsOf(array), opt.Fields)
 			if err != nil {
 				return nil, err
 			}
 			array = arrayOf(questions)
 		}
-		d.arrays = append(d.arrays, skipSeparators(array[1:]))
+		d.arrays = append(d.arrays, openContainer(array))
 	}
 	return d, nil
 }
@@ -70,7 +71,7 @@ func readDocument(r io.Reader) (doc []byte, lines io.Reader, err error) {
 	if err != nil && !errors.Is(err, io.EOF) {
 		return nil, nil, err
 	}
-	if startsLines(head) {
+	if startsLines(WithoutNaN(head)) {
 		return nil, in, nil
 	}
 
@@ -99,18 +100,11 @@ func readDocument(r io.Reader) (doc []byte, lines io.Reader, err error) {
 
 // startsLines reports whether more text follows the first array or object.
 func startsLines(text []byte) bool {
-	depth := 0
-	for i := range outsideStrings(text) {
-		switch text[i] {
-		case '{', '[':
-			depth++
-		case '}', ']':
-			if depth--; depth == 0 {
-				return len(bytes.TrimSpace(text[i+1:])) > 0
-			}
-		}
+	decoder := jsontext.NewDecoder(bytes.NewBuffer(text), lenient...)
+	if kind := decoder.PeekKind(); kind != '{' && kind != '[' || decoder.SkipValue() != nil {
+		return false
 	}
-	return false
+	return len(bytes.TrimSpace(text[decoder.InputOffset():])) > 0
 }
 
 // memberSize estimates the bytes that a member or a cell takes while an object is taken apart.
@@ -118,7 +112,7 @@ const memberSize = 256
 
 // checkMembers returns an error if an object has more members than fit in memory.
 func checkMembers(value []byte) error {
-	if value[0] != '{' {
+	if len(value) == 0 || value[0] != '{' {
 		return nil
 	}
 	var count int64
@@ -364,17 +358,13 @@ func arrayOf(values []json.RawMessage) []byte {
 }
 
 func (d *documentRows) Next() (Object, error) {
-	for len(d.arrays) > 0 && d.arrays[0][0] == ']' {
-		d.arrays = d.arrays[1:]
+	for ; len(d.arrays) > 0; d.arrays = d.arrays[1:] {
+		if row := d.arrays[0].next(); row != nil {
+			d.number++
+			return d.parse(row)
+		}
 	}
-	if len(d.arrays) == 0 {
-		return Object{}, io.EOF
-	}
-
-	var row []byte
-	row, d.arrays[0] = cutValue(d.arrays[0])
-	d.number++
-	return d.parse(row)
+	return Object{}, io.EOF
 }
 
 func (d *documentRows) Position() int { return d.number }

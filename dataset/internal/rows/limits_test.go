@@ -92,3 +92,24 @@ func TestLongLineIsSearchedOnce(t *testing.T) {
 	require.NoError(t, err)
 	assert.Equal(t, size, len(line))
 }
+
+func TestCellWithTooManyItemsIsRefused(t *testing.T) {
+	list := "[" + strings.Repeat("0,", MaxItems) + "0]"
+	for name, c := range map[string]struct {
+		data string
+		want error
+	}{
+		"list.jsonl":   {`{"text":` + list + `}`, ErrTooManyItems},
+		"nested.json":  {`[{"text":{"a":` + list + `}}]`, ErrTooManyItems},
+		"list.csv":     {"text\n\"" + list + "\"\n", ErrTooManyItems},
+		"prose.jsonl":  {`{"text":"see ` + list + `"}`, nil},
+		"unused.jsonl": {`{"text":"a","pixels":` + list + `}`, nil},
+	} {
+		r, err := Open(nil, strings.NewReader(c.data), name, Options{Fields: []string{"text"}, MaxRow: MaxRow})
+		require.NoError(t, err, name)
+		row, err := r.Next()
+		require.NoError(t, err, name)
+		assert.ErrorIs(t, row.Err(), c.want, name)
+	}
+	assert.ErrorIs(t, Parse([]byte(`{"text":`+list+`}`)).Err(), ErrTooManyItems)
+}

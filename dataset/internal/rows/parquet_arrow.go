@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"strings"
 
+	flatbuffers "github.com/google/flatbuffers/go"
 	"github.com/parquet-go/parquet-go"
 )
 
@@ -15,11 +16,11 @@ type arrowType struct {
 	unsupported string // unsupported names a type whose stored values mean something else.
 }
 
-// These are the slots and the type tags that are used here, from Message.fbs and Schema.fbs of Arrow.
+// These are the vtable offsets and the type tags that are used here, from Message.fbs and Schema.fbs of Arrow.
 const (
-	messageHeader, schemaFields                           = 2, 1
-	fieldTypeTag, fieldType, fieldChildren, fieldMetadata = 2, 3, 5, 6
-	intWidth, timestampZone, pairKey, pairValue           = 0, 1, 0, 1
+	messageHeader, schemaFields                           = 8, 6
+	fieldTypeTag, fieldType, fieldChildren, fieldMetadata = 8, 10, 14, 16
+	intWidth, timestampZone, pairKey, pairValue           = 4, 6, 4, 6
 
 	intTag, timestampTag, intervalTag, durationTag = 2, 10, 11, 18
 )
@@ -41,12 +42,13 @@ func arrowTypes(file *parquet.File) (types []arrowType) {
 	if binary.LittleEndian.Uint32(data) == 0xffffffff {
 		data = data[4:] // Skip the continuation marker.
 	}
-	message := flatValue{data[4:], 0}.follow() // The length precedes it.
+	data = data[4:] // The length precedes the message.
+	message := flatTable{flatbuffers.Table{Bytes: data, Pos: flatbuffers.GetUOffsetT(data)}}
 
 	leaves := len(file.Schema().Columns())
 	budget := len(data) // Offsets may be shared, so a small schema could describe a huge tree.
-	var visit func(field flatValue)
-	visit = func(field flatValue) {
+	var visit func(field flatTable)
+	visit = func(field flatTable) {
 		children := field.tables(fieldChildren)
 		if budget -= 1 + len(children); budget < 0 {
 			return
@@ -58,7 +60,7 @@ func arrowTypes(file *parquet.File) (types []arrowType) {
 			visit(child)
 		}
 	}
-	for _, field := range message.slot(messageHeader).follow().tables(schemaFields) {
+	for _, field := range message.table(messageHeader).tables(schemaFields) {
 		visit(field)
 	}
 
@@ -68,14 +70,14 @@ func arrowTypes(file *parquet.File) (types []arrowType) {
 	return types
 }
 
-func arrowTypeOf(field flatValue) (t arrowType) {
-	switch field.data[field.slot(fieldTypeTag).offset] {
+func arrowTypeOf(field flatTable) (t arrowType) {
+	switch field.GetByteSlot(fieldTypeTag, 0) {
 	case intTag: // polars stores a wider integer than Parquet has as plain bytes.
-		if field.slot(fieldType).follow().slot(intWidth).uint32() == 128 {
+		if integer := field.table(fieldType); integer.GetInt32Slot(intWidth, 0) == 128 {
 			t.unsupported = "int128"
 		}
 	case timestampTag:
-		t.zone = field.slot(fieldType).follow().text(timestampZone)
+		t.zone = field.table(fieldType).text(timestampZone)
 	case intervalTag:
 		t.unsupported = "interval"
 	case durationTag: // Python, pandas and polars each print it differently.
@@ -92,47 +94,33 @@ func arrowTypeOf(field flatValue) (t arrowType) {
 	return t
 }
 
-// flatValue is a position in a FlatBuffer. Its methods panic if the buffer is invalid.
-type flatValue struct {
-	data   []byte
-	offset int
-}
+// flatTable reads the members of a table by their vtable offsets. Its methods panic if the buffer is invalid.
+type flatTable struct{ flatbuffers.Table }
 
-func (v flatValue) uint32() int { return int(binary.LittleEndian.Uint32(v.data[v.offset:])) }
-
-// follow returns the value to which v refers.
-func (v flatValue) follow() flatValue { return flatValue{v.data, v.offset + v.uint32()} }
-
-// slot returns a member of the table v. Its data is nil if it is absent.
-func (v flatValue) slot(i int) flatValue {
-	vtable := v.data[v.offset-int(int32(v.uint32())):]
-	if entry := 4 + 2*i; entry < int(binary.LittleEndian.Uint16(vtable)) {
-		if offset := int(binary.LittleEndian.Uint16(vtable[entry:])); offset != 0 {
-			return flatValue{v.data, v.offset + offset}
-		}
-	}
-	return flatValue{}
+// table returns a member that is a union, and that must be present.
+func (t flatTable) table(member flatbuffers.VOffsetT) (inner flatTable) {
+	t.Union(&inner.Table, flatbuffers.UOffsetT(t.Offset(member)))
+	return inner
 }
 
 // text returns a member that is a string.
-func (v flatValue) text(slot int) string {
-	member := v.slot(slot)
-	if member.data == nil {
+func (t flatTable) text(member flatbuffers.VOffsetT) string {
+	offset := flatbuffers.UOffsetT(t.Offset(member))
+	if offset == 0 {
 		return ""
 	}
-	text := member.follow()
-	return string(v.data[text.offset+4:][:text.uint32()])
+	return string(t.ByteVector(t.Pos + offset))
 }
 
 // tables returns a member that is a vector of tables.
-func (v flatValue) tables(slot int) (tables []flatValue) {
-	member := v.slot(slot)
-	if member.data == nil {
+func (t flatTable) tables(member flatbuffers.VOffsetT) (tables []flatTable) {
+	offset := flatbuffers.UOffsetT(t.Offset(member))
+	if offset == 0 {
 		return nil
 	}
-	vector := member.follow()
-	for i := range vector.uint32() {
-		tables = append(tables, flatValue{v.data, vector.offset + 4 + 4*i}.follow())
+	for i := range t.VectorLen(offset) {
+		position := t.Indirect(t.Vector(offset) + flatbuffers.UOffsetT(i*flatbuffers.SizeUOffsetT))
+		tables = append(tables, flatTable{flatbuffers.Table{Bytes: t.Bytes, Pos: position}})
 	}
 	return tables
 }

@@ -3,16 +3,17 @@ package rows
 import (
 	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
+	"fmt"
 	"iter"
 	"slices"
-	"strconv"
 	"strings"
+	"sync"
 	"unicode/utf8"
 )
 
-// A row is validated once. These functions then take its values apart without validating or copying
-// them, which json.Unmarshal would do again at each level of nesting. Their arguments must be valid
-// JSON without leading white space.
+// These functions take a row's values apart without copying them, which json.Unmarshal would do at each
+// level of nesting. Their arguments must be valid JSON without leading white space.
 
 // membersOf returns the members of an object. Of two with the same name, the last one counts.
 func membersOf(object []byte) map[string]json.RawMessage {
@@ -30,11 +31,10 @@ func addMembers(members map[string]json.RawMessage, object []byte) {
 // eachMember yields the quoted names and the values of an object's members, in order.
 func eachMember(object []byte) iter.Seq2[[]byte, json.RawMessage] {
 	return func(yield func([]byte, json.RawMessage) bool) {
-		for rest := skipSeparators(object[1:]); rest[0] != '}'; {
-			var name, value []byte
-			name, rest = cutValue(rest)
-			value, rest = cutValue(rest)
-			if !yield(name, value) {
+		c := openContainer(object)
+		defer c.close()
+		for name := c.next(); name != nil; name = c.next() {
+			if !yield(name, c.next()) {
 				return
 			}
 		}
@@ -48,9 +48,9 @@ func elementsOf(array []byte) []json.RawMessage {
 
 func eachElement(array []byte) iter.Seq[json.RawMessage] {
 	return func(yield func(json.RawMessage) bool) {
-		for rest := skipSeparators(array[1:]); rest[0] != ']'; {
-			var value []byte
-			value, rest = cutValue(rest)
+		c := openContainer(array)
+		defer c.close()
+		for value := c.next(); value != nil; value = c.next() {
 			if !yield(value) {
 				return
 			}
@@ -58,95 +58,73 @@ func eachElement(array []byte) iter.Seq[json.RawMessage] {
 	}
 }
 
-// cutValue returns the first value inside an object or an array, and the text from the next token.
-func cutValue(text []byte) (value, rest []byte) {
-	end := 0
-	switch text[0] {
-	case '"':
-		end = stringLength(text)
-	case '{', '[':
-		end = containerLength(text)
-	default:
-		for !isSeparator(text[end]) && text[end] != '}' && text[end] != ']' {
-			end++
-		}
-	}
-	return text[:end:end], skipSeparators(text[end:])
+// lenient accepts what json.Valid does. Only a used field must be UTF-8, which is checked later.
+var lenient = []jsontext.Options{jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true)}
+
+// container reads the names and values directly inside an object or an array.
+type container struct {
+	text    []byte
+	unread  bytes.Buffer // The decoder reads this type in place.
+	decoder jsontext.Decoder
 }
 
-func isSeparator(c byte) bool { return c <= ' ' || c == ',' || c == ':' }
+// containers spares each row the allocation of a decoder.
+var containers = sync.Pool{New: func() any { return new(container) }}
 
-func skipSeparators(text []byte) []byte {
-	for isSeparator(text[0]) {
-		text = text[1:]
-	}
-	return text
+func openContainer(text []byte) *container {
+	c := containers.Get().(*container)
+	c.text = text
+	c.unread = *bytes.NewBuffer(text)
+	c.decoder.Reset(&c.unread, lenient...)
+	_, _ = c.decoder.ReadToken() // It is the opening bracket.
+	return c
 }
 
-// stringLength returns the length of the string with which text starts, including its quotes.
-func stringLength(text []byte) int {
-	end := 1
-	for {
-		end += bytes.IndexByte(text[end:], '"') + 1
-		backslashes := 0
-		for text[end-2-backslashes] == '\\' {
-			backslashes++
-		}
-		if backslashes%2 == 0 {
-			return end
-		}
+// next returns the next name or value as a part of the text, or nil after the last.
+func (c *container) next() []byte {
+	if kind := c.decoder.PeekKind(); kind == '}' || kind == ']' {
+		return nil
 	}
+	value, _ := c.decoder.ReadValue() // The text is valid.
+	end := int(c.decoder.InputOffset())
+	return c.text[end-len(value) : end : end]
 }
 
-// containerLength returns the length of the object or array with which text starts.
-func containerLength(text []byte) int {
-	depth := 0
-	for i := 0; ; i++ {
-		switch text[i] {
-		case '"':
-			i += stringLength(text[i:]) - 1
-		case '{', '[':
-			depth++
-		case '}', ']':
-			depth--
-			if depth == 0 {
-				return i + 1
-			}
-		}
-	}
-}
+func (c *container) close() { containers.Put(c) }
 
-// unquote returns the text of a string.
+// unquote returns the text of a string, in which U+FFFD replaces whatever is not Unicode.
 func unquote(quoted []byte) string {
-	rest := quoted[1 : len(quoted)-1]
-	if !utf8.Valid(rest) {
-		return unquoteSlowly(quoted)
+	if inner := quoted[1 : len(quoted)-1]; bytes.IndexByte(inner, '\\') < 0 && utf8.Valid(inner) {
+		return string(inner)
 	}
-	next := bytes.IndexByte(rest, '\\')
-	if next < 0 {
-		return string(rest)
-	}
-
-	var text strings.Builder
-	text.Grow(len(rest))
-	for next >= 0 {
-		escape := string(rest[next:min(len(rest), next+len(`\u0000`))])
-		char, _, tail, err := strconv.UnquoteChar(escape, '"')
-		if err != nil { // Go lacks JSON's surrogates and its escaped slash.
-			return unquoteSlowly(quoted)
-		}
-		text.Write(rest[:next])
-		text.WriteRune(char)
-		rest = rest[next+len(escape)-len(tail):]
-		next = bytes.IndexByte(rest, '\\')
-	}
-	text.Write(rest)
-	return text.String()
+	text, _ := jsontext.AppendUnquote(make([]byte, 0, len(quoted)), quoted) // An error reports a replacement.
+	return string(text)
 }
 
-func unquoteSlowly(quoted []byte) (text string) {
-	_ = json.Unmarshal(quoted, &text) // It is valid.
-	return text
+// MaxItems limits the values in one cell, at any depth. Each takes far more memory than its text.
+const MaxItems = 1 << 20
+
+// ErrTooManyItems reports a cell that exceeds MaxItems.
+var ErrTooManyItems = fmt.Errorf("has more than %d items, the limit of a list", MaxItems)
+
+// hasTooManyItems reports whether a value exceeds MaxItems. A string counts if it starts like a list,
+// because tables store lists as text.
+func hasTooManyItems(value []byte) bool {
+	if len(value) <= MaxItems {
+		return false
+	}
+	if value[0] == '"' {
+		text := strings.TrimSpace(unquote(value))
+		return strings.IndexAny(text, "[{(") == 0 && strings.Count(text, ",") >= MaxItems
+	}
+
+	commas := 0
+	for i := range outsideStrings(value) {
+		if value[i] == ',' {
+			commas++
+		}
+	}
+	return commas >= MaxItems
 }
 
 // appendQuoted appends a text as a JSON string.
