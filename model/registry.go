@@ -115,6 +115,25 @@ func ReadArchitectureFS(fsys fs.FS) (nn.Architecture, error) {
 	return ParseArchitecture(func(name string) []byte { return files[name] })
 }
 
+// CheckNoAdapter returns an error if a model's directory also has an adapter. Transformers would apply
+// that, but the weights may already include it, so either reading could be wrong.
+func CheckNoAdapter(dir string) error {
+	has := func(name string) bool {
+		_, err := fs.Stat(fsutil.DirFS(dir), name)
+		return err == nil
+	}
+	switch {
+	case dir == "" || !has("adapter_config.json"):
+		return nil
+	case !has("config.json"):
+		return fault.Permanent(fmt.Errorf("%s has adapter_config.json but no config.json, so it is an adapter "+
+			"and no model; pass it as RUN, or to train it further, as --init", dir))
+	}
+	return fault.Permanent(fmt.Errorf("%s has both a model and a PEFT adapter, which Transformers would apply; "+
+		"to apply it, also pass the directory as RUN or --init; if the weights include it, or to use them alone, "+
+		"move adapter_config.json away", dir))
+}
+
 // Inspect returns the architecture of a checkpoint, after checking the names and shapes of its
 // tensors without loading them.
 func Inspect(ckpt *checkpoint.Model) (nn.Architecture, error) {

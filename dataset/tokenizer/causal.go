@@ -285,6 +285,12 @@ func DecoderOnly(t Tokenizer) bool {
 	return ok
 }
 
+// ByteLevelDecoder reports whether t is the byte-level BPE of a decoder-only model.
+func ByteLevelDecoder(t Tokenizer) bool {
+	c, ok := t.(*causal)
+	return ok && c.splitter != SentencePieceBPE
+}
+
 // SentencePieceBPE is the BPE.Splitter of Llama 2, which does not split a text into words.
 const SentencePieceBPE = "sentencepiece"
 

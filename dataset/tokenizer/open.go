@@ -46,9 +46,9 @@ func Files() []string {
 // vocabularies take about 20 MB.
 const maxFileBytes = 256 << 20
 
-// Open reads the tokenizer of a Transformers model directory. It uses spiece.model if present, then
-// tokenizer.json, then the byte-level tokenizer if tokenizer_config.json names ByT5Tokenizer, and
-// then BERT's vocab.txt.
+// Open reads the tokenizer of a Transformers model directory. It uses spiece.model unless
+// tokenizer.json has other pieces, then tokenizer.json, then the byte-level tokenizer if
+// tokenizer_config.json names ByT5Tokenizer, and then BERT's vocab.txt.
 //
 // Added tokens are merged from tokenizer_config.json and tokenizer.json, with added_tokens.json as
 // a fallback. It is an error if two tokens share an ID or a declared special token has none.
@@ -110,10 +110,10 @@ func openFS(fsys fs.FS) (Tokenizer, error) {
 
 func openVocabulary(fsys fs.FS, cfg *config, haveConfig bool) (Tokenizer, error) {
 	data, err := readFile(fsys, modelFile)
-	if err == nil {
+	if err == nil && !isSuperseded(data, fsys, cfg) {
 		return openModel(data, cfg)
 	}
-	if !errors.Is(err, fs.ErrNotExist) {
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
 

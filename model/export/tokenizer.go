@@ -51,6 +51,11 @@ func MatchTokenizer(files map[string][]byte, t tokenizer.Tokenizer) error {
 			delete(config, tokenizer.BaseClassKey)
 			delete(config, "auto_map")
 		}
+		if tokenizer.ByteLevelDecoder(t) {
+			// Transformers 5 rebuilds a model's own class, without steps of tokenizer.json such as Digits.
+			config[tokenizer.ClassKey] = genericClass
+			config["model_input_names"] = []any{"input_ids", "attention_mask"} // Version 4 would add token types.
+		}
 		if tokenizer.DecoderOnly(t) { // Transformers before 4.47 reads only this copy.
 			config["chat_template"] = string(files[tokenizer.ChatFile])
 		}

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"io"
 	"net/http"
+	"os"
 	"regexp"
 	"strings"
 	"testing"
@@ -190,5 +191,18 @@ func TestPredictTakesNoNameOfRowsForAText(t *testing.T) {
 		_, stdout, stderr := cmdtest.Run(t, strings.NewReader("piped\n"),
 			append([]string{"predict", "--show-source"}, c.args...)...)
 		assert.Contains(t, stdout+stderr, c.want, c.args)
+	}
+}
+
+func TestAdapterInAModelDirectoryIsNeverIgnored(t *testing.T) {
+	both, onlyAdapter := t.TempDir(), t.TempDir()
+	require.NoError(t, os.CopyFS(both, os.DirFS(cmdtest.ModelDir)))
+	for dir, want := range map[string]string{both: "both a model and a PEFT adapter", onlyAdapter: "pass it as RUN"} {
+		cmdtest.WriteFile(t, dir, "adapter_config.json", "{}")
+		for _, command := range []string{"eval --task cb", "predict", "train --dry-run"} {
+			code, _, stderr := cmdtest.RunExact(t, nil, append(strings.Fields(command), "--model", dir)...)
+			assert.NotZero(t, code, command)
+			assert.Contains(t, stderr, want, command)
+		}
 	}
 }

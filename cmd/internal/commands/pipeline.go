@@ -34,6 +34,8 @@ type pipelineFlags struct {
 
 	namesToy bool // namesToy is set if model is empty because the user has named the embedded one.
 
+	hasAdapters bool // hasAdapters is set if the command applies adapters other than f.adapter.
+
 	lengths *cli.Command // lengths is the command passed to bindLengths, if any.
 
 	defaults pipeline.Lengths    // defaults is zero until useDefaults sets it.
@@ -96,6 +98,9 @@ func (f *pipelineFlags) findModel(ctx context.Context, logger *slog.Logger, stde
 	f.model, err = flags.FindModel(ctx, f.model, logger, stderr)
 	if f.namesToy {
 		return tiny.Name, err
+	}
+	if err == nil && f.adapter == "" && !f.hasAdapters {
+		err = model.CheckNoAdapter(f.model)
 	}
 	return f.model, err
 }

@@ -240,6 +240,7 @@ func (f *serveOptions) run(ctx context.Context, cmd *cli.Command, std cli.IO) (e
 	}
 	defer listener.Close()
 
+	f.hasAdapters = true
 	pipe, err := f.open(ctx, pipeline.Config{}, std.Err)
 	if err != nil {
 		return err
