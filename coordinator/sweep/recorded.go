@@ -21,16 +21,23 @@ type trainedRun struct {
 }
 
 // KeepRecordedSettings gives each run that has trained its recorded settings and its directory. The other
-// seeds of such a run get the same settings, because the report averages over them.
+// seeds of such a run get the same settings, because the report averages over them. Its method's other
+// runs get the same defaults, because the report compares them.
 func (p Planner) KeepRecordedSettings(runs []*Trial) (distinct []*Trial, _ error) {
 	trained, err := p.readTrainedRuns()
 	if err != nil {
 		return nil, err
 	}
 
-	if changed := matchTrainedRuns(runs, trained); changed {
-		p.Logger.Warn("runs that an earlier version has begun keep their recorded settings; use another " +
-			"--out for the current defaults")
+	changes, unmatched := matchTrainedRuns(runs, trained)
+	if changes != nil {
+		p.Logger.Warn("a method that an earlier version has begun keeps its recorded defaults; use another " +
+			"--out for the current ones")
+	}
+	for _, t := range unmatched {
+		if err := t.keepDefaults(changes); err != nil {
+			return nil, err
+		}
 	}
 
 	seen := map[string]bool{}
@@ -44,11 +51,12 @@ func (p Planner) KeepRecordedSettings(runs []*Trial) (distinct []*Trial, _ error
 	return distinct, nil
 }
 
-// matchTrainedRuns lets the trials take recorded settings, and reports whether that has changed any of them.
+// matchTrainedRuns lets the trials take recorded settings. It returns how that has changed any of them,
+// and the trials that have found none.
 //
 // Equal settings precede equal choices. For example, a user may add per-layer-dpt to a sweep in which dpt
 // had that meaning. The old runs then belong to per-layer-dpt, and dpt must train the paper's method.
-func matchTrainedRuns(trials []*Trial, trained []trainedRun) (changed bool) {
+func matchTrainedRuns(trials []*Trial, trained []trainedRun) (changes []change, unmatched []*Trial) {
 	unclaimed := slices.DeleteFunc(slices.Clone(trained), func(other trainedRun) bool {
 		return slices.ContainsFunc(trials, func(t *Trial) bool { return t.resolvesTo(other) })
 	})
@@ -61,6 +69,7 @@ func matchTrainedRuns(trials []*Trial, trained []trainedRun) (changed bool) {
 			}
 		}
 		if len(matches) == 0 {
+			unmatched = append(unmatched, t)
 			continue
 		}
 
@@ -71,10 +80,12 @@ func matchTrainedRuns(trials []*Trial, trained []trainedRun) (changed bool) {
 		if own >= 0 {
 			t.Name = matches[own].Name
 		}
-		changed = changed || !t.Settings.SameJob(resolved)
+		if !t.Settings.SameJob(resolved) {
+			changes = append(changes, change{current: resolved, recorded: t.Settings})
+		}
 		t.Settings.Accepted = true
 	}
-	return changed
+	return changes, unmatched
 }
 
 // settingsUnder returns the settings of a trained run with the trial's files and seed.

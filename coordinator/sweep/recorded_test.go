@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/run"
@@ -23,10 +24,34 @@ func TestRunOfAnotherNameLeavesTheMethodItsCurrentMeaning(t *testing.T) {
 	trained := []trainedRun{{Run: former, Name: perLayer.Name}}
 
 	repeated := newRun("dpt", "input")
-	assert.True(t, matchTrainedRuns([]*Trial{repeated}, trained))
+	changes, _ := matchTrainedRuns([]*Trial{repeated}, trained)
+	assert.Len(t, changes, 1)
 	assert.Equal(t, perLayer.Name, repeated.Name)
 
 	beside := newRun("dpt", "input")
-	assert.False(t, matchTrainedRuns([]*Trial{beside, perLayer}, trained))
+	changes, _ = matchTrainedRuns([]*Trial{beside, perLayer}, trained)
+	assert.Empty(t, changes)
 	assert.Equal(t, "input", beside.Settings.PromptLayers)
+}
+
+func TestRunThatHasNotBegunGetsTheDefaultsOfItsMethodsRuns(t *testing.T) {
+	settings := func(method string, length int, norm float64) job.Settings {
+		s := job.PaperSettings()
+		s.Method = method
+		s.PromptLength = length
+		s.MaxGradNorm = norm
+		return s
+	}
+	changes := []change{{current: settings("pt", 4, 0.01), recorded: settings("pt", 4, 1)}}
+
+	longer := &Trial{Settings: settings("pt", 8, 0.01)}
+	require.NoError(t, longer.keepDefaults(changes))
+	assert.Equal(t, settings("pt", 8, 1), longer.Settings)
+
+	otherMethod := &Trial{Settings: settings("dpt", 8, 0.01)}
+	require.NoError(t, otherMethod.keepDefaults(changes))
+	assert.Equal(t, settings("dpt", 8, 0.01), otherMethod.Settings)
+
+	dependent := &Trial{Settings: settings("pt", 8, 0.02)}
+	assert.ErrorContains(t, dependent.keepDefaults(changes), "the default of max_grad_norm has changed")
 }
