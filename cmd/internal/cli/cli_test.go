@@ -534,6 +534,7 @@ func TestErrorNamesTheVariable(t *testing.T) {
 		"batch_size differs":         "; DPT_BATCH_SIZE sets --batch-size",
 		"open rows.csv: is not here": "; DPT_DATA sets --data",
 		"the disk has 177 bytes":     "",
+		"found 77 problems":          "",
 	} {
 		cmd := NewCommand("prog", "", "")
 		cmd.Group("Flags").Int(new(int), "batch-size", "")
@@ -568,4 +569,24 @@ func TestRefuse(t *testing.T) {
 	code, stderr = run()
 	assert.Equal(t, ExitDone, code)
 	assert.Contains(t, stderr, "from=DPT_THREADS")
+}
+
+// A run records the values, and dpt resume restores them.
+func TestFlagWithoutEffectIsNeitherRecordedNorRefusedLater(t *testing.T) {
+	newCommand := func() *Command {
+		cmd := NewCommand("prog", "", "")
+		cmd.Group("Flags").Int(new(int), "threads", "")
+		return cmd
+	}
+
+	restored := newCommand()
+	require.NoError(t, restored.Restore("threads", "3"))
+	require.NoError(t, restored.Parse(nil))
+	assert.NoError(t, restored.Refuse("on a server", "threads"))
+
+	t.Setenv("DPT_THREADS", "3")
+	cmd := newCommand()
+	require.NoError(t, cmd.Parse(nil))
+	require.NoError(t, cmd.Refuse("on a server", "threads"))
+	assert.Equal(t, "0", cmd.Values()["threads"])
 }

@@ -48,6 +48,8 @@ type Command struct {
 	shutdownExtension atomic.Int64       // See ExtendShutdown.
 	fromEnvironment   map[string]string  // fromEnvironment maps a flag to the variable that has set it.
 	typed             map[string]bool    // typed holds the flags of the command line.
+	restored          map[string]bool    // restored holds those that Restore has set.
+	ignored           []string           // ignored holds those of which Refuse has only warned.
 	configKeys        []string           // configKeys holds the keys of the config file, as written there.
 	stderr            io.Writer          // stderr is nil unless the command is run.
 	secrets           map[string]*string // secrets holds the variables that Group.Secret has bound.

@@ -29,7 +29,7 @@ func envName(flag string) string {
 func (c *Command) readSources() error {
 	c.typed = map[string]bool{}
 	c.fromEnvironment = map[string]string{}
-	c.set.Visit(func(f *pflag.Flag) { c.typed[f.Name] = true })
+	c.set.Visit(func(f *pflag.Flag) { c.typed[f.Name] = !c.restored[f.Name] })
 
 	if c.CommandLineOnly {
 		if c.Changed("config") {
@@ -61,8 +61,9 @@ func (c *Command) readSources() error {
 // isExcluded reports whether the command line has the other flag of a mutually exclusive pair. It then
 // takes precedence over this flag's variable, as --cpu does on a machine that exports DPT_GPU.
 func (c *Command) isExcluded(name string) bool {
+	isGiven := func(other string) bool { return c.typed[other] || c.restored[other] }
 	return slices.ContainsFunc(c.exclusive, func(pair [2]string) bool {
-		return pair[0] == name && c.typed[pair[1]] || pair[1] == name && c.typed[pair[0]]
+		return pair[0] == name && isGiven(pair[1]) || pair[1] == name && isGiven(pair[0])
 	})
 }
 
@@ -72,7 +73,8 @@ func (c *Command) environmentNote(message string) (note string) {
 	for _, name := range slices.Sorted(maps.Keys(c.fromEnvironment)) {
 		// A message may spell --batch-size as batch_size or batch size.
 		mention := `\b` + strings.ReplaceAll(name, "-", "[-_ ]") + `\b`
-		if value := c.set.Lookup(name).Value.String(); value != "" {
+		value := c.set.Lookup(name).Value.String()
+		if strings.Trim(value, "0123456789.") != "" { // A number may occur by chance.
 			mention += `|(^|[ "=])` + regexp.QuoteMeta(strings.ToValidUTF8(value, "")) + `($|[ ":;,/])`
 		}
 		if regexp.MustCompile(mention).MatchString(message) {
@@ -105,7 +107,7 @@ func (c *Command) aliasNote(message string) (note string) {
 
 // Refuse returns a usage error if one of the named flags is on the command line, because it "has no
 // effect" followed by where. A variable or a config file may be meant for other commands too, so a
-// flag from there causes only a warning.
+// flag from there causes only a warning, and [Command.Values] then gives its default.
 func (c *Command) Refuse(where string, names ...string) error {
 	for _, name := range names {
 		switch {
@@ -114,10 +116,24 @@ func (c *Command) Refuse(where string, names ...string) error {
 		case c.Changed(name):
 			c.logger().Warn("a flag has no effect "+where, "flag", "--"+name,
 				"from", cmp.Or(c.fromEnvironment[name], c.config))
+			c.ignored = append(c.ignored, name)
 		}
 	}
 	return nil
 }
+
+// Restore sets a flag to the value that an earlier command had. That value may have come from a variable,
+// so [Command.Refuse] does not take it for a part of the command line. Call it before parsing.
+func (c *Command) Restore(name, value string) error {
+	if c.restored == nil {
+		c.restored = map[string]bool{}
+	}
+	c.restored[name] = true
+	return c.set.Set(name, value)
+}
+
+// Typed reports whether a flag is on the command line.
+func (c *Command) Typed(name string) bool { return c.typed[name] }
 
 // GivenArgs returns those of the named flags that the command line or the config file has set, as
 // --NAME=VALUE, to pass to another command. That command reads the environment itself.
@@ -320,6 +336,9 @@ func (c *Command) Values() map[string]string {
 	for _, g := range c.groups {
 		for _, f := range g.flags {
 			values[f.flag.Name] = f.flag.Value.String()
+			if slices.Contains(c.ignored, f.flag.Name) {
+				values[f.flag.Name] = f.flag.DefValue
+			}
 		}
 	}
 	return values

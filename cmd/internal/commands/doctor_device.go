@@ -5,12 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"slices"
 	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/tiny"
 )
 
 // examineDefaultDevice is examineDevice for a user who has named none, so having several is no problem.
@@ -54,6 +56,12 @@ func examineModel(ctx context.Context, name string, options model.Options, log i
 	options.Logger = cli.DefaultLog().Logger(log)
 	options.Interrupted = func() bool { return ctx.Err() != nil }
 	dir, err := flags.FindModel(ctx, name, options.Logger, log)
+	if err == nil && dir == "" { // The comparison reads a directory, which the embedded model lacks.
+		if dir, err = os.MkdirTemp("", "dpt-model-"); err == nil {
+			defer os.RemoveAll(dir)
+			err = os.CopyFS(dir, tiny.FS())
+		}
+	}
 	if err != nil {
 		return []finding{{"model", "was not compared", err.Error()}}
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/coordtest"
+	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model"
 )
 
@@ -110,6 +111,11 @@ func TestDoctorChecksAModelWithoutACoordinator(t *testing.T) {
 	for _, subject := range []string{"device", "numerics", "ops", "repetition", "loss", "gradient", "decoding"} {
 		assert.Regexp(t, "\nok +"+subject+" ", out)
 	}
+}
+
+func TestDoctorChecksTheEmbeddedModel(t *testing.T) {
+	testutil.Extended(t)
+	assert.Regexp(t, "\nok +loss ", cmdtest.MustRun(t, nil, "doctor", "--cpu", "--model", "embedded"))
 }
 
 func TestDoctorChecksBothTheClusterAndTheDevice(t *testing.T) {

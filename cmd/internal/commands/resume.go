@@ -50,6 +50,7 @@ func resumeCommand() *cli.Command {
 		if err := cli.NotURL(cmd.Arg(0)); err != nil {
 			return cmd.Usagef("%s: %s", cmd.Arg(0), err)
 		}
+		r.TypedThreads = cmd.Typed("threads")
 		r.Credentials = cmd.GivenArgs(security.Names...)
 		return resumeRun(ctx, cmd.Arg(0), r, std)
 	}
@@ -60,7 +61,8 @@ func resumeCommand() *cli.Command {
 type resumeOptions struct {
 	Steps              int64 // Steps or Epochs, if positive, is the new total.
 	Epochs             int
-	Threads            int // Threads, if positive, replaces the run's number.
+	Threads            int  // Threads, if positive, replaces the run's number.
+	TypedThreads       bool // TypedThreads is set unless a variable or a config file has supplied Threads.
 	AllowMixedNumerics bool
 	// Credentials holds the credential flags that were typed, as --NAME=VALUE. They replace all of the
 	// run's own, because a mix of two modes could only be refused.
@@ -145,7 +147,11 @@ func (r resumeOptions) restoreFlags(cmd *cli.Command, dir string, recorded map[s
 		if value == defaults[name] && name != "listen" { // The default of --listen depends on other flags.
 			continue
 		}
-		if err := cmd.Cobra().Flags().Set(name, value); err != nil {
+		set := cmd.Restore
+		if name == "threads" && r.TypedThreads {
+			set = cmd.Cobra().Flags().Set
+		}
+		if err := set(name, value); err != nil {
 			return cmd.Usagef("the flags in %s: %s", filepath.Join(dir, "job.json"), err)
 		}
 	}
