@@ -105,7 +105,8 @@ func writeScores(w io.Writer, res *outputs.Outcome) (err error) {
 		fmt.Fprintf(w, "Scores on a sample of %d examples of split %s (for the whole split, run dpt eval):\n",
 			res.Spec.EvalExamples, describeSplit(res.Settings, e.Split))
 	} else {
-		fmt.Fprintf(w, "Scores on the %d examples of split %s:\n", res.Spec.EvalExamples, describeSplit(res.Settings, e.Split))
+		fmt.Fprintf(w, "Scores on the %d examples of split %s:\n",
+			res.Spec.EvalExamples, describeSplit(res.Settings, e.Split))
 	}
 
 	table := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
