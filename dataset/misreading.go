@@ -40,19 +40,46 @@ func Misreading(fsys fs.FS, task Task, split string) (cause string, _ error) {
 		return "", err
 	}
 
-	if r.marks != nil {
-		err := r.marks.checkUnused(files.shown())
-		if ignored, ok := errors.AsType[*ignoredSplitsError](err); ok {
-			return fmt.Sprintf("it trained on the rows of %s that column %q holds out",
-				ignored.file, ignored.column), nil
-		} else if err != nil {
-			return fmt.Sprintf("it ignored the column of splits and trained on all rows (%v)", err), nil
-		}
+	if ignored := r.ignoredSplits(files); ignored != "" {
+		return ignored, nil
 	}
 	if cause == "" && r.skipped.Blank > 0 && (len(d.Labels) == 0 || d.MultiLabel) {
 		cause = fmt.Sprintf("it took the empty rows of %s for examples", files.shown())
 	}
 	return cause, nil
+}
+
+// IgnoredSplits is like [Misreading] for 0.12, which knew a column of splits only by its name.
+func IgnoredSplits(fsys fs.FS, task Task, split string) (cause string, _ error) {
+	if split != splitTrain || task.spec.SplitColumn != "" || task.spec.superGLUE {
+		return "", nil
+	}
+	r, files, err := openSplit(fsys, task, split, DPT, nil)
+	if err != nil {
+		return "", err
+	}
+	defer files.close()
+
+	r.watchSplits(files)
+	r.visit = func(rows.Object) {}
+	if err := r.readFiles(files); err != nil {
+		return "", err
+	}
+	return r.ignoredSplits(files), nil
+}
+
+// ignoredSplits describes a column of splits that the reader has seen, or returns "".
+func (r *splitReader) ignoredSplits(files splitFiles) string {
+	if r.marks == nil {
+		return ""
+	}
+	err := r.marks.checkUnused(files.shown())
+	if ignored, ok := errors.AsType[*ignoredSplitsError](err); ok {
+		return fmt.Sprintf("it trained on the rows of %s that column %q holds out", ignored.file, ignored.column)
+	} else if err != nil {
+		return fmt.Sprintf("it ignored the column of splits and trained on all rows (%v)", err)
+	}
+	return ""
 }
 
 // misreadRow is Misreading for one row.

@@ -76,3 +76,10 @@ func TestLabelNamesExplainARareMinusOne(t *testing.T) {
 		assert.Equal(t, 4-len(names), train.Skipped.Unlabeled)
 	}
 }
+
+func TestRunThatTrainedOnMarkedRowsIsTold(t *testing.T) {
+	task := newTask(t, "name = 't'\nsource = '{t}'\nanswer = 'l'\nfiles = {train = 'all.csv'}")
+	assert.Equal(t, `it trained on the rows of all.csv that column "phase" holds out`,
+		must(IgnoredSplits(phaseFiles(t, "train,test"), task, "train")))
+	assert.Empty(t, must(IgnoredSplits(phaseFiles(t, "train,bus"), task, "train")))
+}

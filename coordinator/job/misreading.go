@@ -10,6 +10,11 @@ func (s Settings) Misreading() (cause string, err error) {
 		return "", err
 	}
 
+	misreading := dataset.Misreading
+	if s.Format >= 10 {
+		misreading = dataset.IgnoredSplits
+	}
+
 	for _, task := range tasks {
 		for _, split := range []string{"train", "val"} {
 			fsys, task, err := s.OpenSplit(task, split)
@@ -22,7 +27,7 @@ func (s Settings) Misreading() (cause string, err error) {
 					continue
 				}
 			}
-			if cause, err := dataset.Misreading(fsys, task, split); cause != "" || err != nil {
+			if cause, err := misreading(fsys, task, split); cause != "" || err != nil {
 				return cause, err
 			}
 		}

@@ -56,7 +56,7 @@ func (r *Run) Upgraded(version string) bool {
 // CheckReading returns an error if the release that resolved the settings read their files wrongly. No
 // migration keeps such a reading, so that job cannot continue.
 func CheckReading(s job.Settings) error {
-	if s.Format > 9 || s.Data == "" {
+	if s.Format > 10 || s.Data == "" {
 		return nil
 	}
 	if cause, _ := s.Misreading(); cause != "" { // Loading the job reports an unreadable file.

@@ -177,7 +177,7 @@ func (f *previewOptions) preview(
 		} else if trained == nil {
 			trained = []uint64{}
 		}
-		if _, err := fmt.Fprintf(w, "%s %s: %s in %s\n%s\n", task.Title(), name,
+		if _, err := fmt.Fprintf(w, "%s %s: %s\n  file           %s\n%s\n", task.Title(), name,
 			format.Count(split.Len(), "example"), dataset.DescribeFiles(files), s.text(task)); err != nil {
 			return err
 		}

@@ -41,13 +41,15 @@ func TestDataPreview(t *testing.T) {
   target  good
   tokens  106 "g", 114 "o", 114 "o", 103 "d", 1 ""
 
-reviews train: 4 examples in DIR/train.csv
+reviews train: 4 examples
+  file           DIR/train.csv
   source tokens  median 13, 95% up to 15, longest 20; 50.0% are truncated to 14
   target tokens  median 4, 95% up to 5, longest 5
   labels         bad 2 (50.0%), good 2 (50.0%)
   duplicates     1 source seen earlier in the split
 
-reviews val: 2 examples in DIR/validation.csv
+reviews val: 2 examples
+  file           DIR/validation.csv
   source tokens  median 12, 95% up to 12, longest 13
   target tokens  median 4, 95% up to 4, longest 5
   labels         bad 1 (50.0%), good 1 (50.0%)
