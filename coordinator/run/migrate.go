@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/setting"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/hub"
@@ -55,7 +56,7 @@ func (r *Run) Upgraded(version string) bool {
 // CheckReading returns an error if the release that resolved the settings read their files wrongly. No
 // migration keeps such a reading, so that job cannot continue.
 func CheckReading(s job.Settings) error {
-	if s.Format > 9 || s.Data == "" {
+	if s.Format > 10 || s.Data == "" {
 		return nil
 	}
 	if cause, _ := s.Misreading(); cause != "" { // Loading the job reports an unreadable file.
@@ -87,6 +88,9 @@ func (r *Run) migrate(data []byte) {
 	}
 	if s.Format <= 10 && s.TaskConfigs != nil {
 		s.Reading.ValidatesOnDefaultName = true
+	}
+	if a := s.InitialAdapter; a != nil && a.Task != nil && a.Task.HasQueryPrefix && s.Task == dataset.Custom {
+		a.Task.Source = "query: {text}"
 	}
 	if s.Format <= 9 && r.Choices == nil {
 		r.deriveChoices()
