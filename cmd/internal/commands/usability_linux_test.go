@@ -18,7 +18,7 @@ func TestOutputOnATerminal(t *testing.T) {
 		"predict runs/a new.csv --top-k 1":   `^a cold\n +\d+\.\d%  \w+\n5\n +\d+\.\d%  \w+\n$`,
 		"predict runs/a cold --format jsonl": `^\{"label"`,
 		"eval runs/a --data train.csv": `^Scores on the 30 examples of train.csv:\n` +
-			`  accuracy +\d+\.\d\d +\(majority class: 50.00\)\n`,
+			`  accuracy +\d+\.\d\d +95% interval [\d.]+ to [\d.]+ +\(majority class: 50.00\)\n`,
 		"eval runs/a --data train.csv --json": `^\{"accuracy"`,
 	} {
 		var errs strings.Builder
