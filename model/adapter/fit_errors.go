@@ -28,7 +28,8 @@ func (s *FitScores) Fits(c *HeadConfig) bool {
 		left -= one.Count
 	}
 	isImpossible := func(one FitClass) bool {
-		return one.Hits < 0 || one.Hits > min(one.Predicted, one.Actual) || max(one.Predicted, one.Actual) > c.Fit.Examples
+		tooMany := max(one.Predicted, one.Actual) > c.Fit.Examples
+		return tooMany || one.Hits < 0 || one.Hits > min(one.Predicted, one.Actual)
 	}
 	return len(s.Classes) <= c.Classes && !slices.ContainsFunc(s.Classes, isImpossible)
 }

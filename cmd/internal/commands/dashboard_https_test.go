@@ -39,7 +39,9 @@ func TestDashboardOverHTTPS(t *testing.T) {
 		if stem != "" {
 			pair, err := tls.LoadX509KeyPair(stem+".pem", stem+"-key.pem")
 			require.NoError(t, err)
-			config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &pair, nil }
+			config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+				return &pair, nil // Certificates would withhold that of another CA.
+			}
 		}
 		return &http.Client{Transport: &http.Transport{TLSClientConfig: config, DisableKeepAlives: true}}
 	}

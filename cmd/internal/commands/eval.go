@@ -49,8 +49,8 @@ type evalOptions struct {
 func evalCommand() *cli.Command {
 	f := evalOptions{split: "val"}
 	cmd := cli.NewCommand("dpt eval", "RUN|SWEEP [--data PATH] [--split SPLIT]",
-		"Print the metrics of an adapter in percent, their 95% intervals, and its mean loss. A terminal shows a table, "+
-			"and a pipe gets one JSON object per task.")
+		"Print the metrics of an adapter in percent, their 95% intervals, and its mean loss. A terminal shows a "+
+			"table, and a pipe gets one JSON object per task.")
 	cmd.Notes = "Metrics follow SuperGLUE and the T5 code. For an unlabeled split, use --predictions or --submission." +
 		"\n\nWithout RUN, the base model is evaluated. The data flags then have the meanings and the defaults that " +
 		"they have in dpt train, so the score of --split val is that of its untuned model." +

@@ -30,7 +30,8 @@ func (g *grid) mainColumns() (list []scoreColumn) {
 		average := scoreColumn{title: g.prefix(split) + "Avg."}
 		for _, col := range split.columns {
 			list = append(list, scoreColumn{
-				title: g.prefix(split) + split.heading(col), remark: split.remark(col), measures: []measure{col.leading()},
+				title: g.prefix(split) + split.heading(col), remark: split.remark(col),
+				measures: []measure{col.leading()},
 			})
 			average.measures = append(average.measures, col.leading())
 			if split.choseStates(col) {

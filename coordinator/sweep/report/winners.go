@@ -80,7 +80,7 @@ func (b *backbone) judge(measures ...measure) verdict {
 		for _, m := range measures {
 			c := r.cells[m.col]
 			if !m.col.isTest() && c.spec().EvalSplit == job.CrossValidation {
-				return verdict{text: "the data cannot tell which is best, because cross-validated scores are not paired."}
+				return verdict{text: "the data cannot tell which is best, because cross-validation is not paired."}
 			}
 			hasOneSeed = hasOneSeed || len(c.runsWith(m.name)) == 1
 		}
