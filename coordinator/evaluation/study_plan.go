@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/coordinator/sweep"
 	"github.com/dptune/dpt/dataset"
@@ -45,7 +46,7 @@ func (s Study) planRun(ctx context.Context, f sweep.Found, loaded map[string][]S
 		return nil, err
 	}
 	spec, chosen := f.Run.Spec, f.Run.Settings
-	if s.validates() && s.isComplete(known) {
+	if s.validates() && s.isComplete(known, spec) {
 		return nil, nil
 	}
 	if s.validates() && f.Run.EvalRowsDigest == "" {
@@ -73,7 +74,7 @@ func (s Study) planRun(ctx context.Context, f sweep.Found, loaded map[string][]S
 	}
 
 	sameRows := known.RowsDigest == c.rowsDigest() && known.Examples == c.examples()
-	if sameRows && known.DType == s.dtype() && s.isComplete(known) {
+	if sameRows && known.DType == s.dtype() && s.isComplete(known, spec) {
 		return nil, nil
 	}
 	return c, c.addMetrics(slices.Concat(known.Metrics, s.wanted()))
@@ -100,13 +101,20 @@ func (s Study) wanted() (metrics dataset.Metrics) {
 	return metrics
 }
 
-// isComplete reports whether scores have a tally and the wanted metrics.
-func (s Study) isComplete(known sweep.Scores) bool {
-	isMissing := func(name string) bool {
-		isIt := func(m dataset.Metric) bool { return m.Name == name || strings.HasSuffix(m.Name, "."+name) }
-		return !slices.ContainsFunc(known.Metrics, isIt)
+// isComplete reports whether scores have a tally, and the wanted metrics for each of a job's tasks.
+func (s Study) isComplete(known sweep.Scores, spec job.Spec) bool {
+	tasks := strings.Split(spec.Task, ",")
+	for _, task := range tasks {
+		for _, name := range s.Rows.Metrics {
+			if len(tasks) > 1 {
+				name = task + "." + name
+			}
+			if _, ok := known.Metrics.Get(name); !ok {
+				return false
+			}
+		}
 	}
-	return known.Tally != nil && !slices.ContainsFunc(s.Rows.Metrics, isMissing)
+	return known.Tally != nil
 }
 
 // addMetrics adds to the metrics of the candidate's tasks. A name such as "cb.f1" applies to one task.

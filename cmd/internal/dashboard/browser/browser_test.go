@@ -69,6 +69,7 @@ func TestPageMatchesTheFiles(t *testing.T) {
 
 // TestDashboard watches a job from a follower while workers and the leader crash.
 func TestDashboard(t *testing.T) {
+	t.Parallel()
 	c := startCluster(t, 3, append(demo, "--steps", "100000", "--eval-every", "-1")...)
 	leader := c.leader(t)
 	from := c.follower(leader)

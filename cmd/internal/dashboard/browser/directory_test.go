@@ -108,6 +108,12 @@ func TestDirectoryWithASweepOnAPhone(t *testing.T) {
 	assert.Regexp(t, `zz\s+unreadable .*job.json`, runs)
 	b.snapshot("directory")
 
+	b.do(chromedp.EmulateViewport(390, 844))
+	for _, id := range []string{"jobs", "evaluations"} {
+		fits := "(e => e.scrollWidth <= e.clientWidth)(document.querySelector('#" + id + " .scroll'))"
+		assert.True(t, eval[bool](b, fits), id)
+	}
+
 	b.do(chromedp.EmulateViewport(390, 844), chromedp.Navigate(pageOf(t, start(t, "dpt", "dashboard", sweep))))
 	b.await(textOf("grids") + ".includes('seed2 failed: ')")
 	assert.LessOrEqual(t, eval[float64](b,
@@ -118,6 +124,7 @@ func TestDirectoryWithASweepOnAPhone(t *testing.T) {
 }
 
 func TestPageSaysWhyItIsOutOfDate(t *testing.T) {
+	t.Parallel()
 	addr := freeAddresses(t, 2)
 	coordinator := start(t, "dpt-coord", append(demo, "--listen", addr[0], "--out", t.TempDir())...)
 	await(t, "the coordinator", func() bool { return start(t, "dpt", "status", "--coord", addr[0]).Wait() == nil })

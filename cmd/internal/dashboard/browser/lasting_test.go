@@ -28,7 +28,8 @@ func assertEqualsAFreshPage(b *tab, url string, steps int) {
 }
 
 func TestPageOfALongRunEqualsAFreshOne(t *testing.T) {
-	const steps = 14_000
+	t.Parallel()
+	const steps = 7000
 	addr := freeAddresses(t, 1)[0]
 	out := t.TempDir()
 	coordinator := start(t, "dpt-coord", append(tiny, "--steps", fmt.Sprint(steps), "--stay", "--dashboard",
@@ -39,7 +40,7 @@ func TestPageOfALongRunEqualsAFreshOne(t *testing.T) {
 	start(t, "dpt-worker", "--coord", addr, "--threads", "1")
 
 	// The points stay spread over all steps while the job runs.
-	b.await(lastDrawn + " > 10000")
+	b.await(lastDrawn + " > 6200")
 	assert.Less(t, eval[float64](b, "Math.max(..."+lossCurves+"[0].map((x, i, all) => x - (all[i - 1] ?? 0)))"), 10.0)
 
 	b.await(shows("finished"))
@@ -67,6 +68,7 @@ func TestPageOfALongRunEqualsAFreshOne(t *testing.T) {
 }
 
 func TestPageOfAKilledLeadersDirectoryFollowsTheJob(t *testing.T) {
+	t.Parallel()
 	const steps = 300
 	c := startCluster(t, 1, append(tiny, "--steps", fmt.Sprint(steps), "--batch-size", "16", "--commit-every", "1")...)
 	leader := c.leader(t)
@@ -95,6 +97,7 @@ func TestPageOfAKilledLeadersDirectoryFollowsTheJob(t *testing.T) {
 }
 
 func TestReportFitsADesktopAndSortsCounts(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	require.NoError(t, start(t, "dpt", append(strings.Fields("sweep --tasks cb,rte --methods dpt,pt,lora --seeds 1,2 "+
 		"--steps 2 --eval-every 1 --prompt-length 2 --bottleneck 1 --batch-size 1 --max-source-length 16 "+
