@@ -191,6 +191,9 @@ func (s Study) scoreRun(ctx context.Context, pipe *pipeline.Pipeline, c candidat
 		if err != nil {
 			return err
 		}
+		for _, path := range split.Files {
+			scores.Files = append(scores.Files, filepath.Join(filepath.Base(filepath.Dir(path)), filepath.Base(path)))
+		}
 		unseen, _ := split.Unseen()
 		scores.Unseen += unseen
 		scores.Sampled = scores.Sampled || split.Sampled

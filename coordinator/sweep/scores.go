@@ -37,6 +37,8 @@ type Scores struct {
 	RowsDigest string `json:"rows_digest"`
 	Examples   int    `json:"examples"`
 	Sampled    bool   `json:"sampled,omitempty"` // Sampled is set if the examples are a sample of those rows.
+	// Files names the files of the rows with their directory, but without the rest of their paths.
+	Files []string `json:"files,omitempty"`
 	// Unseen counts the examples with a label that training lacks.
 	Unseen int `json:"unseen_labels,omitempty"`
 	// DType is the requested one, and Numerics the class that computed the scores.

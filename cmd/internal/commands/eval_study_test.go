@@ -48,6 +48,7 @@ func TestSweepGetsTestScoresAndPredictionsSufficeForErrors(t *testing.T) {
 	code, table, stderr := cmdtest.Run(t, nil, "eval", out, "--split", "test")
 	require.Zero(t, code, stderr)
 	assert.Equal(t, 2, strings.Count(stderr, "scoring the test rows"))
+	assert.Contains(t, table, "the rows are from "+filepath.Base(data)+"/test.csv.")
 	_, again, stderr := cmdtest.Run(t, nil, "eval", out, "--data", data+"/test.csv")
 	assert.NotContains(t, stderr, "scoring the test rows")
 	assert.Equal(t, table, again)

@@ -7,6 +7,7 @@ import (
 	"strconv"
 
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/format"
 )
 
@@ -208,6 +209,10 @@ func (g *grid) scoreNotes() []string {
 					canAdd := col.isTest() || r.Spec.EvalSplit != job.CrossValidation
 					lacksTally = lacksTally || r.estimates == nil && canAdd
 				}
+			}
+			if test := split.cellsOf(col)[0].runs[0].Test; col.isTest() && test.Files != nil {
+				notes = append(notes, fmt.Sprintf("%s: the rows are from %s.",
+					g.prefix(split)+split.heading(col), dataset.DescribeFiles(test.Files)))
 			}
 			if unseen > 0 {
 				notes = append(notes, fmt.Sprintf("%s: %d of the %d rows have a label that training lacks, so they "+
