@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/setting"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/hub"
@@ -21,6 +22,7 @@ import (
 //	0.8           8                 6, which is 7 without some fields; see package replica
 //	0.9 to 0.11   9                 7
 //	0.12          10                7
+//	0.13          11                7
 //
 // A run keeps the format with which it started, so a migration must leave its own result unchanged.
 
@@ -54,7 +56,7 @@ func (r *Run) Upgraded(version string) bool {
 // CheckReading returns an error if the release that resolved the settings read their files wrongly. No
 // migration keeps such a reading, so that job cannot continue.
 func CheckReading(s job.Settings) error {
-	if s.Format > 9 || s.Data == "" {
+	if s.Format > 10 || s.Data == "" {
 		return nil
 	}
 	if cause, _ := s.Misreading(); cause != "" { // Loading the job reports an unreadable file.
@@ -83,6 +85,12 @@ func (r *Run) migrate(data []byte) {
 	if s.Format == 8 || strings.HasPrefix(r.Version, "0.9.") { // 0.10 changed these without a new format.
 		s.Reading.IgnoresMatchedSplits = true
 		s.Reading.WidensFloat32 = true
+	}
+	if s.Format <= 10 && s.TaskConfigs != nil {
+		s.Reading.ValidatesOnDefaultName = true
+	}
+	if a := s.InitialAdapter; a != nil && a.Task != nil && a.Task.HasQueryPrefix && s.Task == dataset.Custom {
+		a.Task.Source = "query: {text}"
 	}
 	if s.Format <= 9 && r.Choices == nil {
 		r.deriveChoices()

@@ -64,7 +64,7 @@ func TestSplitsKeepTheirMeaning(t *testing.T) {
 	wantAll(t, eval(runDir, "--data", train, "--split", "val"),
 		`"split":"val"`, `"examples":7,"unseen_labels":1,"seen_in_training":2`)
 	wantAll(t, eval(runDir, "--data", train), `"split":"all"`, `"examples":21,"unlabeled_rows":1,"seen_in_training":21`)
-	wantAll(t, eval(runDir, "--data", train, "--split", "test"), "has no split test")
+	wantAll(t, eval(runDir, "--data", train, "--split", "test"), "no file clearly belongs to")
 
 	runDir, _ = trainHead(t, "--data", train, "--val-data", other)
 	f, err := run.Open(runDir)
@@ -82,7 +82,7 @@ func TestPredictReadsWhatTrains(t *testing.T) {
 		stdin, args string
 		lines       int
 	}{
-		{rows, "--format csv --encoding latin1", 6},
+		{rows, "--format csv --encoding latin1 --columns text,label", 6},
 		{"", "--encoding latin1 --data " + data, 5},
 		{"\"caf\xe9, noir\"\n", "--encoding latin1", 1},
 		{`{"text": "café, noir", "label": NaN}`, "", 1},
