@@ -38,7 +38,7 @@ type ReplicaState struct {
 	Leader string // The leader's ID, or empty if unknown.
 	Leads  bool   // This replica is the leader.
 	// Waiting is nil if the replica could lead the job. Otherwise it reports that there is
-	// no leader, or that the log is being replayed or the job loaded.
+	// no leader, that the replica is not a voter, or that the log is being replayed or the job loaded.
 	Waiting error
 	// Stalled is nil unless this replica leads and its event loop has stopped responding.
 	Stalled error
@@ -76,6 +76,8 @@ var errElecting = errors.New("waiting for the replicas to elect a leader")
 
 var errReplaying = errors.New("replaying the raft log")
 
+var errLearning = errors.New("copying the job's state; this replica is not a voter yet")
+
 func (p *process) state() ReplicaState {
 	n := p.node
 	s := ReplicaState{
@@ -95,6 +97,8 @@ func (p *process) state() ReplicaState {
 		s.Waiting = errElecting
 	case !n.Replayed():
 		s.Waiting = errReplaying
+	case !n.IsVoter(): // The job cannot spare another replica yet.
+		s.Waiting = errLearning
 	case p.status.StartFailure.Load() != nil: // Clients must reach the replica to learn the reason.
 	case p.status.Recorded.Load(): // Serving the result needs no data.
 	case p.loadReport().State != coordpb.LoadState_LOAD_STATE_LOADED:

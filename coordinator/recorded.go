@@ -52,7 +52,7 @@ func (p *process) mayStartOver() bool { return p.cfg.Overwrite && p.cfg.Replicat
 func (p *process) continueRun(ctx context.Context, view logView, resolved job.Settings) (*loadedJob, error) {
 	cfg := p.cfg
 	recorded := p.previous.SettingsFor(cfg.Choices, resolved)
-	upgraded := p.previous.Upgraded(cfg.Version) && p.previous.HasSteps(cfg.Out)
+	upgraded := p.previous.Upgraded(cfg.Version) && p.previousHasSteps()
 	if recorded.SameJob(resolved) && !upgraded && !p.mayStartOver() {
 		return nil, nil
 	}
@@ -66,7 +66,7 @@ func (p *process) continueRun(ctx context.Context, view logView, resolved job.Se
 		return loaded, nil
 	case !errors.Is(err, errFilesChanged):
 		return nil, err
-	case upgraded:
+	case upgraded && !p.adopted:
 		return nil, &LoadError{p.previous.Refuse(cfg.Out, err)}
 	case p.mayStartOver():
 		cfg.Logger.Info("the run does not continue", "reason", err)
@@ -113,7 +113,7 @@ func (p *process) readRecorded(ctx context.Context, view logView, s job.Settings
 	}
 
 	stored := p.previous.Spec.Canonical()
-	loaded, err := p.readFiles(ctx, view, s, stored, p.previous.HasSteps(p.cfg.Out))
+	loaded, err := p.readFiles(ctx, view, s, stored, p.previousHasSteps())
 	if errors.As(err, new(*LoadError)) && fault.IsPermanent(err) {
 		return nil, fmt.Errorf("%w: %w", errFilesChanged, err)
 	}

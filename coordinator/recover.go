@@ -14,7 +14,7 @@ import (
 // Recover converts the state directory of a stopped replica to that of a coordinator without
 // peers, after the permanent loss of a majority. If the replica has not received the job, or a trainer
 // state that its log names, Recover changes nothing and returns an [ErrStateMissing].
-func Recover(dir string, storage Storage, logger *slog.Logger) (replica.Recovered, error) {
+func Recover(dir string, storage Storage, logger *slog.Logger) (Recovered, error) {
 	check := func(m *fsm.Machine) error {
 		// Such a replica would start a new job, and the user would then empty the directories that have the old one.
 		if m.JobID() == "" {

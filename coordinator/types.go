@@ -22,7 +22,7 @@ const (
 	Failed   = fsm.Failed
 )
 
-// These types describe the replicas and their storage in [Config] and [ReplicaState].
+// These types describe the replicas and their storage in [Config], [ReplicaState] and [Recover].
 type (
 	Replication = replica.Replication
 	Peer        = replica.Peer
@@ -31,6 +31,7 @@ type (
 	RaftStorage = replica.Storage
 	Compaction  = replica.Compaction
 	BlobFile    = blobs.File
+	Recovered   = replica.Recovered
 )
 
 // DefaultElectionTimeout is the default of Replication.ElectionTimeout.
@@ -45,6 +46,8 @@ var (
 	ErrFormat = replica.ErrFormat
 	// ErrRival reports that a replica of another cluster leads the same job.
 	ErrRival = replica.ErrRival
+	// ErrRecovered rejects Replication.Join for a state directory that [Recover] has converted.
+	ErrRecovered = replica.ErrRecovered
 	// ErrStateMissing reports that a replica lacks the trainer state that [Recover] needs.
 	ErrStateMissing = replica.ErrStateMissing
 )

@@ -56,11 +56,16 @@ func (t *trackers) resetIfAhead(committed int64) (bool, error) {
 	if max(t.events.Last(stepTag), t.events.Last(evalTag)) <= committed {
 		return false, nil
 	}
+	t.forgetSteps()
+	return true, t.events.Reset()
+}
+
+// forgetSteps prepares for a replay of all lines. It keeps the event file.
+func (t *trackers) forgetSteps() {
 	t.history = nil
 	t.loss = 0
 	t.losses = 0
 	t.last = 0
-	return true, t.events.Reset()
 }
 
 // step adds a line of metrics.jsonl. Events that an earlier process has written are not repeated.

@@ -26,7 +26,8 @@ func (o *coordinatorOptions) explain(cmd *cli.Command, err error) error {
 	case isAny(err, coordinator.ErrDiskHung, coordinator.ErrLoadHung, coordinator.ErrNoLeader,
 		coordinator.ErrOnlyThisReplica, coordinator.ErrUndelivered):
 		return &cli.FaultyError{Err: withRemedy(err)}
-	case isAny(err, coordinator.ErrOtherCA, coordinator.ErrNoLocks, coordinator.ErrFormat, outputs.ErrOtherOutputs):
+	case isAny(err, coordinator.ErrOtherCA, coordinator.ErrNoLocks, coordinator.ErrFormat, coordinator.ErrRecovered,
+		outputs.ErrOtherOutputs):
 		return fault.Permanent(withRemedy(err))
 	}
 
@@ -47,6 +48,9 @@ func withRemedy(err error) error {
 	case jobFailed:
 		return fmt.Errorf("%w; pass --resume to retry on other workers, or use another --out or --state-dir for a "+
 			"corrected job", err)
+	case errors.Is(err, coordinator.ErrRecovered):
+		return fmt.Errorf("%w; to continue its job, omit --join and give every replica the same complete --peers; "+
+			"to join a running cluster instead, use another --out or --state-dir", err)
 	case errors.Is(err, coordinator.ErrNoLocks):
 		return fmt.Errorf("%w; mount it with locks, as with Lustre's flock option, or pass a --state-dir on another "+
 			"file system", err)

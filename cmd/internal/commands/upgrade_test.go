@@ -278,6 +278,14 @@ func TestUpgradeResumesReplicas(t *testing.T) {
 	inEachRelease(t, func(t *testing.T) { resumeReplicas(t, false) })
 }
 
+// The new disk must get the run's recorded settings, and not those of a new job.
+func TestUpgradedReplicaLosesItsDisk(t *testing.T) {
+	enterArchive(t, "testdata/release-0.11.zip")
+	require.NoError(t, os.RemoveAll("replicas/c"))
+	resumeReplicas(t, true)
+	assert.Equal(t, readRun(t, "replicas/a").Settings, readRun(t, "replicas/c").Settings)
+}
+
 func resumeReplicas(t *testing.T, repeats bool) {
 	testutil.Watchdog(t)
 
@@ -315,6 +323,10 @@ func resumeReplicas(t *testing.T, repeats bool) {
 			start(commands.New(), "resume", out)
 		}
 	}
+	testutil.Eventually(t, "the last replica has the job", func() bool {
+		_, err := os.Stat("replicas/c/job.json")
+		return err == nil || ctx.Err() != nil
+	})
 	start(commands.Worker(), "--insecure", "--coord", strings.Join(listens, ","))
 	running.Wait()
 

@@ -11,6 +11,7 @@ import (
 	"runtime/debug"
 	"time"
 
+	"github.com/gofrs/flock"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	"go.etcd.io/bbolt"
 	bbolterrors "go.etcd.io/bbolt/errors"
@@ -25,6 +26,9 @@ const lockTimeout = time.Second
 // openBolt verifies and opens a bbolt file, creating it if necessary.
 func openBolt(path string) (LogStore, error) {
 	options := &bbolt.Options{Timeout: lockTimeout, NoFreelistSync: true, FreelistType: bbolt.FreelistMapType}
+	if err := emptyIfHalfCreated(path); err != nil {
+		return nil, fmt.Errorf("raft log: %w", err)
+	}
 	if err := checkBolt(path, options); err != nil {
 		return nil, err
 	}
@@ -39,6 +43,47 @@ func openBolt(path string) (LogStore, error) {
 		return nil, errors.Join(fmt.Errorf("raft log %s was %w; start again", path, ErrLocked), store.Close())
 	}
 	return store, nil
+}
+
+// The layout of the start of a bbolt file, in bytes.
+const (
+	pageHeader = 16 // A header of the file begins at this offset in its page.
+	headerBody = 56 // Its checksum covers and follows this many bytes, which end with a transaction's ID.
+	// A new file has two headers, a list of free pages and a root, which bbolt writes at once.
+	initialPages = 4
+)
+
+// emptyIfHalfCreated empties a file whose creation has failed, as on a full disk, so that bbolt creates it
+// again. Such a file has never held data, because the first transaction replaces the first header.
+func emptyIfHalfCreated(path string) error {
+	lock := flock.New(path, flock.SetFlag(os.O_RDWR))
+	defer lock.Close()
+	if locked, _ := lock.TryLock(); !locked {
+		return nil // It is missing, or another process may be creating it. Opening it reports any error.
+	}
+
+	info, err := os.Stat(path)
+	if err != nil || info.Size() >= int64(initialPages*os.Getpagesize()) {
+		return err
+	}
+	data, err := os.ReadFile(path)
+	if err != nil || len(data) < pageHeader+headerBody+8 {
+		return err
+	}
+
+	header := data[pageHeader:]
+	got, want := headerChecksums(header)
+	if transaction := binary.NativeEndian.Uint64(header[headerBody-8:]); got != want || transaction != 0 {
+		return nil
+	}
+	return os.Truncate(path, 0)
+}
+
+// headerChecksums returns the checksum that a header has, and the one that it records.
+func headerChecksums(header []byte) (got, want uint64) {
+	h := fnv.New64a()
+	h.Write(header[:headerBody])
+	return h.Sum64(), binary.NativeEndian.Uint64(header[headerBody:])
 }
 
 // minShrunkSize is the size in bytes up to which shrinkBolt leaves a file as it is.
@@ -192,19 +237,14 @@ func checkHeaders(path string, pageSize int) error {
 	}
 	defer f.Close()
 
-	const pageHeader = 16 // This is the offset of the header in its page.
-	const body = 56       // The checksum covers this many bytes.
 	for i := range 2 {
-		var raw [body + 8]byte
+		var raw [headerBody + 8]byte
 		if _, err := f.ReadAt(raw[:], int64(i*pageSize)+pageHeader); fault.IsIO(err) {
 			return fmt.Errorf("raft log: %w", err)
 		} else if err != nil {
 			return fmt.Errorf("raft log %s: %w: header %d: %w", path, errCorrupt, i, err)
 		}
-		h := fnv.New64a()
-		h.Write(raw[:body])
-		want := binary.NativeEndian.Uint64(raw[body:])
-		if got := h.Sum64(); got != want {
+		if got, want := headerChecksums(raw[:]); got != want {
 			return fmt.Errorf("raft log %s: %w: header %d has checksum %016x, want %016x",
 				path, errCorrupt, i, got, want)
 		}

@@ -3,6 +3,7 @@ package replica
 import (
 	"fmt"
 	"net"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc/credentials"
@@ -13,6 +14,18 @@ import (
 type Peer struct {
 	ID   string
 	Addr string // Addr is the replica's raft HOST:PORT.
+}
+
+// Peers is a list of replicas.
+type Peers []Peer
+
+// String returns each replica as ID=HOST:PORT, separated by commas.
+func (peers Peers) String() string {
+	entries := make([]string, len(peers))
+	for i, p := range peers {
+		entries[i] = p.ID + "=" + p.Addr
+	}
+	return strings.Join(entries, ",")
 }
 
 // Replication configures a replica of a replicated coordinator.

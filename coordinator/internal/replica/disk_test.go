@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"go.etcd.io/bbolt"
 	bbolterrors "go.etcd.io/bbolt/errors"
 
 	"github.com/dptune/dpt/coordinator/ids"
@@ -224,4 +225,23 @@ func TestFailedWriteStopsTheReplica(t *testing.T) {
 		require.FailNow(t, "the replica is still running")
 	}
 	assert.Error(t, n.StoreLog(&raft.Log{Index: 99}), "a later write was accepted")
+}
+
+// A full disk can interrupt the write that creates the log. Once it has had data, a short log is corrupt.
+func TestHalfCreatedLogIsCreatedAgain(t *testing.T) {
+	for pages := int64(1); pages < 4; pages++ {
+		dir := dirWithTenSteps(t, false)
+		path := filepath.Join(dir, logFile)
+		size := pages * int64(os.Getpagesize())
+		require.NoError(t, os.Truncate(path, size))
+		_, err := open(dir)
+		require.ErrorIs(t, err, replica.ErrCorrupt)
+
+		require.NoError(t, os.Remove(path))
+		db, err := bbolt.Open(path, 0o600, nil)
+		require.NoError(t, err)
+		require.NoError(t, db.Close())
+		require.NoError(t, os.Truncate(path, size))
+		require.NoError(t, fixture.OpenLeader(t, dir).Close())
+	}
 }

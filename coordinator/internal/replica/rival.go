@@ -35,7 +35,7 @@ func (n *Node) claim() *claim {
 		Replica: n.ID(),
 		Cluster: n.Cluster(),
 		Job:     at.jobID,
-		Voters:  n.countVoters(),
+		Voters:  len(n.voters()),
 		Step:    at.step,
 	}
 }

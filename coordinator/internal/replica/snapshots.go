@@ -13,8 +13,8 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
-	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -53,9 +53,14 @@ func (d *snapshotDir) Create(
 	confIndex uint64,
 	_ raft.Transport,
 ) (raft.SnapshotSink, error) {
+	existing, err := d.ids()
+	if err != nil {
+		return nil, err
+	}
+
 	meta := raft.SnapshotMeta{
 		Version:            version,
-		ID:                 fmt.Sprintf("%d-%d-%d", term, index, time.Now().UnixMilli()),
+		ID:                 Storage{}.NameSnapshot(term, index, existing),
 		Index:              index,
 		Term:               term,
 		Configuration:      conf,
@@ -77,18 +82,28 @@ func (d *snapshotDir) List() ([]*raft.SnapshotMeta, error) {
 	return list[:min(len(list), keptSnapshots)], nil
 }
 
-// all returns the valid snapshots, newest first, and the errors of the others in bad.
-func (d *snapshotDir) all() (list []*raft.SnapshotMeta, bad, err error) {
+// ids returns the IDs of all snapshots, valid or not.
+func (d *snapshotDir) ids() (ids []string, err error) {
 	entries, err := os.ReadDir(d.dir)
 	if err != nil {
-		return nil, nil, fmt.Errorf("snapshots: %w", err)
+		return nil, fmt.Errorf("snapshots: %w", err)
+	}
+	for _, e := range entries {
+		if id, ok := strings.CutSuffix(e.Name(), snapshotExt); ok {
+			ids = append(ids, id)
+		}
+	}
+	return ids, nil
+}
+
+// all returns the valid snapshots, newest first, and the errors of the others in bad.
+func (d *snapshotDir) all() (list []*raft.SnapshotMeta, bad, err error) {
+	ids, err := d.ids()
+	if err != nil {
+		return nil, nil, err
 	}
 
-	for _, e := range entries {
-		id, ok := strings.CutSuffix(e.Name(), snapshotExt)
-		if !ok {
-			continue
-		}
+	for _, id := range ids {
 		meta, _, err := d.read(id)
 		if fault.IsIO(err) {
 			return nil, nil, err
@@ -99,10 +114,33 @@ func (d *snapshotDir) all() (list []*raft.SnapshotMeta, bad, err error) {
 		list = append(list, meta)
 	}
 
-	slices.SortFunc(list, func(a, b *raft.SnapshotMeta) int {
-		return cmp.Or(cmp.Compare(b.Term, a.Term), cmp.Compare(b.Index, a.Index), strings.Compare(b.ID, a.ID))
-	})
+	slices.SortFunc(list, Storage{}.CompareSnapshots)
+	slices.Reverse(list)
 	return list, bad, nil
+}
+
+// NameSnapshot returns the ID of a new snapshot, given those that exist. A store that replaces the files
+// must use it too.
+//
+// A recovery writes a snapshot with other members, but with the same term and index as the last. A counter
+// tells which is newer. The time of day would not, because the disk may have moved to a machine whose clock
+// is behind. Releases before 0.13 used milliseconds, from which the counter continues.
+func (Storage) NameSnapshot(term, index uint64, existing []string) string {
+	prefix := fmt.Sprintf("%d-%d-", term, index)
+	var last uint64
+	for _, id := range existing {
+		if suffix, ok := strings.CutPrefix(id, prefix); ok {
+			number, _ := strconv.ParseUint(suffix, 10, 64) // Any other file is no valid snapshot.
+			last = max(last, number)
+		}
+	}
+	return fmt.Sprint(prefix, last+1)
+}
+
+// CompareSnapshots orders snapshots from the oldest to the newest.
+func (Storage) CompareSnapshots(a, b *raft.SnapshotMeta) int {
+	byCounter := cmp.Or(cmp.Compare(len(a.ID), len(b.ID)), strings.Compare(a.ID, b.ID))
+	return cmp.Or(cmp.Compare(a.Term, b.Term), cmp.Compare(a.Index, b.Index), byCounter)
 }
 
 // refuseLaterThan returns an error if a snapshot has a term that the log has never reached. That

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"math"
@@ -51,29 +52,38 @@ func (n *Node) connect(conf *raft.Config, rep *Replication) raft.Transport {
 }
 
 // start starts raft and the bootstrap and membership tasks.
-func (n *Node) start(conf *raft.Config, snapshots raft.SnapshotStore, rep *Replication) error {
-	existing, err := raft.HasExistingState(n.log, n.log, snapshots)
-	if err != nil {
-		return fmt.Errorf("read raft's state: %w", err)
-	}
-
+func (n *Node) start(conf *raft.Config, snapshots raft.SnapshotStore, rep *Replication) (err error) {
+	// A corrupt snapshot is reported only if raft cannot start without it.
+	var corrupt error
 	if dir, ok := snapshots.(*snapshotDir); ok {
 		if err := dir.refuseLaterThan(n.log); err != nil {
 			return err
 		}
+		_, corrupt, err = dir.all()
+		if err != nil {
+			return err
+		}
 	}
 
-	n.startedEmpty = !existing
-	n.joiner.self, err = n.identify(rep, existing)
+	n.startedEmpty, err = isEmpty(n.log, snapshots)
+	if err != nil {
+		return fmt.Errorf("read raft's state: %w", err)
+	}
+	n.joiner.self, err = n.identify(rep, !n.startedEmpty || corrupt != nil)
 	if err != nil {
 		return err
 	}
+	n.joiner.awaited.Store(n.joiner.self.Cluster == "")
 
-	if existing && nameOf(n.joiner.self.Server) != n.name {
-		// A single coordinator's log seeds a replicated cluster.
+	if nameOf(n.joiner.self.Server) != n.name {
+		// A single coordinator's log seeds a replicated cluster. After a crash before the identity is
+		// saved, the next start repeats this.
 		self := raft.Server{ID: newServerID(n.name), Address: raft.ServerAddress(n.addr)}
-		n.joiner.self, err = takeOver(conf, n.log, snapshots, self)
-		if err != nil {
+		if err := takeOver(conf, n.log, snapshots, self); err != nil {
+			return err
+		}
+		n.joiner.self = &identity{Server: self.ID, Cluster: rand.Text()}
+		if err := n.joiner.self.save(n.log); err != nil {
 			return err
 		}
 		n.logger.Info("converted the log of a single coordinator; start the other replicas with empty "+
@@ -82,15 +92,6 @@ func (n *Node) start(conf *raft.Config, snapshots raft.SnapshotStore, rep *Repli
 	}
 	n.id = n.joiner.self.Server
 	conf.LocalID = n.id
-
-	// A corrupt snapshot is reported only if raft cannot start without it.
-	var corrupt error
-	if dir, ok := snapshots.(*snapshotDir); ok {
-		_, corrupt, err = dir.all()
-		if err != nil {
-			return err
-		}
-	}
 
 	initial := n.joiner.self.InitialMembers
 	if rep == nil {
@@ -115,6 +116,7 @@ func (n *Node) start(conf *raft.Config, snapshots raft.SnapshotStore, rep *Repli
 		return err
 	}
 
+	n.snapshots = snapshots
 	n.machine.self = n.id
 	n.machine.replayTo(math.MaxUint64) // Replay is incomplete until raft has started.
 	transport := n.connect(conf, rep)  // Peers can connect from here on.
@@ -126,12 +128,16 @@ func (n *Node) start(conf *raft.Config, snapshots raft.SnapshotStore, rep *Repli
 	}
 
 	n.raft = r
-	if r.LastIndex() == 0 && (rep == nil || corrupt != nil) {
+	if r.LastIndex() == 0 && (len(initial) > 0 || corrupt != nil) {
 		return errors.Join(fmt.Errorf("%w: the log is at term %d but has no entries and no valid snapshot",
 			errCorrupt, r.CurrentTerm()), corrupt)
 	}
 	if r.LastIndex() < n.joiner.self.Since { // It would take itself for its predecessor.
 		return fmt.Errorf("%w: an earlier version had not finished copying the log", errCorrupt)
+	}
+
+	if rep == nil && !n.hasMember(singleID) {
+		return errors.New("its recovery is incomplete; run dpt coord recover again")
 	}
 
 	n.machine.join(r.GetConfiguration().Configuration())
@@ -155,6 +161,16 @@ func (n *Node) start(conf *raft.Config, snapshots raft.SnapshotStore, rep *Repli
 	n.tasks.Go(func() { n.membership.manageMembers(ctx) })
 	n.tasks.Go(func() { n.monitor.watchLeader(ctx) })
 	return nil
+}
+
+// isEmpty reports whether there is neither an entry nor a snapshot.
+func isEmpty(log raft.LogStore, snapshots raft.SnapshotStore) (bool, error) {
+	last, err := log.LastIndex()
+	if err != nil || last > 0 {
+		return false, err
+	}
+	list, err := snapshots.List()
+	return len(list) == 0, err
 }
 
 // newRaft calls raft.NewRaft and converts a failure of the log, or a panic, into an error.

@@ -24,6 +24,7 @@ type Stopped struct {
 	// uncommitted.
 	Machine *fsm.Machine
 	log     *checkedLog
+	members raft.Configuration // members is the latest configuration.
 }
 
 func newStopped(path string, store LogStore) *Stopped {
@@ -115,6 +116,7 @@ func (s *Stopped) replay(snapshots raft.SnapshotStore) error {
 		if err := s.restore(snapshots, list[0].ID); err != nil {
 			return err
 		}
+		s.members = list[0].Configuration
 		if stale, err := hasStaleTail(s.log, list[0]); stale || err != nil {
 			return err
 		}
@@ -130,6 +132,9 @@ func (s *Stopped) replay(snapshots raft.SnapshotStore) error {
 		var entry raft.Log
 		if err := s.log.GetLog(index, &entry); err != nil {
 			return err
+		}
+		if entry.Type == raft.LogConfiguration {
+			s.members = raft.DecodeConfiguration(entry.Data)
 		}
 		if entry.Type != raft.LogCommand {
 			continue

@@ -86,8 +86,7 @@ func TestTakeOverIgnoresStaleEntries(t *testing.T) {
 	conf.LocalID = singleID
 	conf.Logger = hclogTo(slog.New(slog.DiscardHandler))
 	self := raft.Server{ID: singleID, Address: singleID}
-	_, err = takeOver(conf, log, snapshots, self)
-	require.NoError(t, err)
+	require.NoError(t, takeOver(conf, log, snapshots, self))
 	require.NoError(t, log.close())
 
 	list, err := snapshots.List()
@@ -113,4 +112,21 @@ func TestFailedSnapshotEndsReplica(t *testing.T) {
 	err := (&supersedingSink{SnapshotSink: fullSink{}, store: store}).Close()
 	assert.ErrorIs(t, err, syscall.ENOSPC)
 	assert.ErrorIs(t, ended, syscall.ENOSPC)
+}
+
+// Earlier releases named a snapshot after the time, here that of a clock that is far ahead.
+func TestLastSnapshotOfAnIndexIsTheNewest(t *testing.T) {
+	dir, err := openSnapshots(t.TempDir(), slog.New(slog.DiscardHandler))
+	require.NoError(t, err)
+	old := &snapshotSink{dir: dir, meta: raft.SnapshotMeta{ID: "3-4-9999999999998", Term: 3, Index: 4}}
+	require.NoError(t, old.Close())
+
+	for range 3 {
+		sink, err := dir.Create(1, 4, 3, raft.Configuration{}, 1, nil)
+		require.NoError(t, err)
+		require.NoError(t, sink.Close())
+		list, err := dir.List()
+		require.NoError(t, err)
+		assert.Equal(t, sink.ID(), list[0].ID)
+	}
 }

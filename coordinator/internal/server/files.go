@@ -55,6 +55,10 @@ func (srv *Server) Files(m *coordpb.ListFiles, stream grpc.ServerStreamingServer
 
 // ReadFile implements coordpb.JobServiceServer.
 func (srv *Server) ReadFile(m *coordpb.ReadJobFile, stream grpc.ServerStreamingServer[coordpb.FileChunk]) error {
+	if jobID := metadata.ValueFromIncomingContext(stream.Context(), RecordKey); len(jobID) > 0 {
+		return srv.sendRecord(jobID[0], m, stream)
+	}
+
 	defer srv.holdExit()()
 	names, err := srv.findOutputs(stream.Context())
 	if err != nil {
@@ -63,7 +67,31 @@ func (srv *Server) ReadFile(m *coordpb.ReadJobFile, stream grpc.ServerStreamingS
 	if len(names) == 0 {
 		return srv.relayToHolder(m, stream)
 	}
+	return srv.sendFile(m, stream)
+}
 
+// RecordKey is the request header with which one replica asks another for its job.json or its metrics.jsonl,
+// even while the job runs. Its value is the job's ID.
+const RecordKey = "dpt-record"
+
+// sendRecord answers a request with a RecordKey. It needs neither a leader nor a loaded job.
+func (srv *Server) sendRecord(
+	jobID string, m *coordpb.ReadJobFile, stream grpc.ServerStreamingServer[coordpb.FileChunk],
+) error {
+	srv.downloads.Add(1)
+	defer srv.downloads.Add(-1)
+
+	other, err := outputs.OtherOwner(srv.opts.Out, jobID)
+	if err != nil {
+		return srv.fileError(err)
+	}
+	if other != nil || m.Path != "job.json" && m.Path != "metrics.jsonl" {
+		return errNoFiles
+	}
+	return srv.sendFile(m, stream)
+}
+
+func (srv *Server) sendFile(m *coordpb.ReadJobFile, stream grpc.ServerStreamingServer[coordpb.FileChunk]) error {
 	file, err := outputs.OpenFile(srv.opts.Out, m.Path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return status.Errorf(codes.NotFound, "the job has no file %.200q", m.Path)

@@ -38,7 +38,7 @@ func (c *client) close() {
 // tryReplicas tries the replicas in round-robin order until one responds. It returns false if the
 // run ends first.
 func (c *client) tryReplicas(first int, request func(context.Context, *grpc.ClientConn) (answered bool)) bool {
-	replicas := c.world.plan.coordinators()
+	replicas := c.world.plan.machines()
 	for more := true; more; more = c.world.sleep(callPause) {
 		for i := range replicas {
 			ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
