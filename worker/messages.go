@@ -53,6 +53,7 @@ func (s *session) serve(ctx, probeCtx context.Context, job *trainer, timeout tim
 				return &localError{fmt.Errorf("coordinator %s: generation %d without a job, want a welcome first",
 					s.addr, b.StartGeneration.Generation)}
 			}
+			s.checkResume(job, b.StartGeneration.ResumeStep)
 			if err := s.startGeneration(ctx, job, b.StartGeneration); err != nil {
 				return err
 			}
@@ -63,8 +64,10 @@ func (s *session) serve(ctx, probeCtx context.Context, job *trainer, timeout tim
 			}
 		case *coordpb.CoordinatorMessage_Heartbeat:
 			s.deadline.observe(b.Heartbeat.Job)
+			s.sawCommitted(job, b.Heartbeat.Job.GetCommitted())
 		case *coordpb.CoordinatorMessage_Plan:
 			s.deadline.commit(b.Plan.Committed) // A session may be too short for a heartbeat.
+			s.sawCommitted(job, b.Plan.Committed)
 			b.Plan.Shard = append(parts.GetShard(), b.Plan.Shard...)
 			parts = b.Plan
 			if !b.Plan.Continued {
