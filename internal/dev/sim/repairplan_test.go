@@ -105,7 +105,8 @@ func (p *Plan) addMissedReplacement(r *rand.Rand, at time.Duration) time.Duratio
 func (p *Plan) addRecovery(r *rand.Rand, at time.Duration) time.Duration {
 	host := member(pick(r, []int{0, 0, 1, 2}))
 	if r.IntN(4) != 0 {
-		p.Faults = append(p.Faults, Fault{At: at, For: 3 * time.Second, Kind: pick(r, []Kind{Stop, Backup}), Host: host})
+		kind := pick(r, []Kind{Stop, Backup})
+		p.Faults = append(p.Faults, Fault{At: at, For: 3 * time.Second, Kind: kind, Host: host})
 	}
 	p.Faults = append(p.Faults,
 		Fault{At: at + time.Second, Kind: WrongClock, Host: host, Count: r.IntN(13) - 8},

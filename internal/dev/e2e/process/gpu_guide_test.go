@@ -69,11 +69,12 @@ func serveRepositories(t *testing.T, repositories map[string]map[string][]byte) 
 	return front.URL
 }
 
-// This runs the commands of the guide to ReCoRD, with a tiny model and data set under the real names.
-// Only the addresses and the token are replaced, and the job is shortened.
+// This runs the commands of the guides to ReCoRD and to replicas, with a tiny model and data set under
+// the real names. Only the addresses and the token are replaced, and the job is shortened.
 func TestGPUGuideToReCoRD(t *testing.T) {
 	emulated.Use(t)
 	blocks := blocksOf(t, "docs/how-to/record.md", "sh")
+	blocks = append(blocks, blocksOf(t, "docs/how-to/replicas.md", "sh")...)
 	require.Len(t, blocks, 7)
 	coordinate, join, showStatus, predict := blocks[0], blocks[1], blocks[2], blocks[3]
 	createCredentials, replicate, joinReplicas := blocks[4], blocks[5], blocks[6]
