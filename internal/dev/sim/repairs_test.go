@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -98,6 +99,7 @@ func TestLearnerIsNotReady(t *testing.T) {
 	plan.Large = true
 	plan.SlowDownloads = 3 * time.Second
 
+	var mu sync.Mutex
 	var asLearner []error
 	observe := func(cfg *coordinator.Config) {
 		opened := cfg.Observer.Opened
@@ -106,6 +108,8 @@ func TestLearnerIsNotReady(t *testing.T) {
 			for at := time.Duration(0); at < 10*time.Second; at += 200 * time.Millisecond {
 				time.AfterFunc(at, func() {
 					s := state()
+					mu.Lock()
+					defer mu.Unlock()
 					for _, m := range s.Replicas {
 						if m.ID == s.ID && !m.Voter {
 							asLearner = append(asLearner, s.Waiting)
