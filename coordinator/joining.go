@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"os"
+	"path/filepath"
 	"time"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
@@ -68,8 +69,14 @@ func (p *process) useOwnPaths() {
 		"model": &s.Model, "tokenizer": &s.Tokenizer, "data": &s.Data, "val-data": &s.ValData, "init": &s.Init,
 	}
 	for name, path := range paths {
-		if _, err := os.Stat(p.cfg.Choices[name]); err == nil && *path != "" {
-			*path = p.cfg.Choices[name]
+		own := p.cfg.Choices[name]
+		info, err := os.Stat(own)
+		switch {
+		case err != nil || *path == "": // It may be a name on the hub.
+		case name == "data" && !info.IsDir():
+			*path = filepath.Dir(own) // The task config names the file.
+		default:
+			*path = own
 		}
 	}
 }

@@ -86,6 +86,9 @@ func (c *Config) MayContinueUnresolved(previous *run.Run) bool {
 // the error of Config.Resolve is the better explanation.
 func (p *process) readUnresolved(ctx context.Context, view logView, resolveErr error) (*loadedJob, error) {
 	loaded, err := p.readRecorded(ctx, view, *p.previous.Settings)
+	if err != nil && p.adopted { // This machine has never had the job, so its files are as likely to be the cause.
+		return nil, fmt.Errorf("%w; the job's recorded settings do not load either: %v", resolveErr, err)
+	}
 	if err != nil && !errors.Is(err, run.ErrUpgraded) {
 		return nil, resolveErr
 	}

@@ -399,6 +399,33 @@ func TestNewReplicaJoinsAnExtendedJob(t *testing.T) {
 	assert.Equal(t, want, sampleOf("c"))
 }
 
+// The new machine has the data elsewhere, and its command would be refused as a new job.
+func TestNewReplicaNeedsOnlyTheJobsFiles(t *testing.T) {
+	s := settings()
+	s.Data = t.TempDir()
+	s.Task = "pairs"
+	s.Shots = 0
+	testutil.WriteFile(t, filepath.Join(s.Data, "train.csv"), []byte("source,target\n1,a\n2,b\n3,a\n4,b\n"))
+	c := newReplicaSet(t, s, "a", "b", "c")
+	c.change = func(cfg *coordinator.Config) { cfg.Choices = run.Choices{"data": filepath.Join(s.Data, "train.csv")} }
+	c.start("a", "b", "c")
+	for _, m := range c.members {
+		awaitFile(t, filepath.Join(m.out, "job.json"))
+	}
+
+	c.kill("c")
+	require.NoError(t, os.RemoveAll(c.members["c"].out))
+	moved := filepath.Join(t.TempDir(), "moved")
+	require.NoError(t, os.Rename(s.Data, moved))
+	c.change = func(cfg *coordinator.Config) {
+		cfg.Choices = run.Choices{"data": filepath.Join(moved, "train.csv")}
+		cfg.Resolve = func(context.Context) (job.Settings, error) { return job.Settings{}, errors.New("refused") }
+	}
+	c.start("c")
+	awaitFile(t, filepath.Join(c.members["c"].out, "job.json"))
+	assert.Equal(t, moved, readJob(t, c.members["c"].out).Settings.Data)
+}
+
 // holdLoading makes a coordinator's job load only after release is called.
 func holdLoading() (change func(*coordinator.Config), release func()) {
 	released := make(chan struct{})
