@@ -25,7 +25,9 @@ func TestWordedLike(t *testing.T) {
 }
 
 func TestPrefixOverNeedsTheSameWording(t *testing.T) {
-	for source, want := range map[string]bool{"review: {text}": true, "{text}": true, "{text}!": false, "{a} {b}": false} {
+	for source, want := range map[string]bool{
+		"review: {text}": true, "{text}": true, "{text}!": false, "{a} {b}": false,
+	} {
 		_, ok := PrefixOver("rate review: {text}", source)
 		assert.Equal(t, want, ok, source)
 	}

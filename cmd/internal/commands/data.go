@@ -59,7 +59,8 @@ func (f *dataFlags) examples(task dataset.Task, split string, log *slog.Logger) 
 	files, err := dataset.FilesOf(fsys, task, split)
 	if errors.Is(err, fs.ErrNotExist) {
 		if similar := dataset.SimilarFiles(fsys, task, split); similar != nil {
-			log.Info("ignoring files that may belong to other data", "split", split, "files", strings.Join(similar, " "))
+			log.Info("ignoring files that may belong to other data", "split", split,
+				"files", strings.Join(similar, " "))
 		}
 		return nil, nil, nil
 	} else if err != nil {

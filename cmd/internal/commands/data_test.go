@@ -64,7 +64,7 @@ func TestSplitsKeepTheirMeaning(t *testing.T) {
 	wantAll(t, eval(runDir, "--data", train, "--split", "val"),
 		`"split":"val"`, `"examples":7,"unseen_labels":1,"seen_in_training":2`)
 	wantAll(t, eval(runDir, "--data", train), `"split":"all"`, `"examples":21,"unlabeled_rows":1,"seen_in_training":21`)
-	wantAll(t, eval(runDir, "--data", train, "--split", "test"), "no file clearly belongs to")
+	wantAll(t, eval(runDir, "--data", train, "--split", "test"), "no file has a name such as")
 
 	runDir, _ = trainHead(t, "--data", train, "--val-data", other)
 	f, err := run.Open(runDir)

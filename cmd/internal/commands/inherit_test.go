@@ -88,7 +88,8 @@ func askServer(t *testing.T, dir string, classifies bool, row string) string {
 	ended := make(chan int)
 	go func() {
 		args := []string{"serve", dir, "--listen", "127.0.0.1:0"}
-		ended <- cli.Run(t.Context(), cmdtest.Root(), args, cli.IO{In: strings.NewReader(""), Out: io.Discard, Err: &log})
+		std := cli.IO{In: strings.NewReader(""), Out: io.Discard, Err: &log}
+		ended <- cli.Run(t.Context(), cmdtest.Root(), args, std)
 	}()
 	t.Cleanup(func() { <-ended })
 	require.True(t, log.Await("serving adapters"), log.String())

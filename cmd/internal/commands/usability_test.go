@@ -114,8 +114,9 @@ func TestObviousInputs(t *testing.T) {
 		{"eval runs/a --split train", "eval runs/a --data train.csv --split train"},
 		{"status runs/a", "status --out runs/a"},
 	} {
-		got, _, _ := strings.Cut(run("", pair[0]), "seen_in_training")
-		want := run("", pair[1])
+		files := regexp.MustCompile(`"files":\[.*?\],`) // The same rows have other paths.
+		got, _, _ := strings.Cut(files.ReplaceAllString(run("", pair[0]), ""), "seen_in_training")
+		want := files.ReplaceAllString(run("", pair[1]), "")
 		assert.GreaterOrEqual(t, len(got), 20)
 		assert.Truef(t, strings.HasPrefix(want, strings.TrimRight(got, "}\n")), "got %q, want %q", got, want)
 	}
