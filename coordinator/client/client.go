@@ -21,7 +21,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/cenkalti/backoff/v5"
+	"github.com/cenkalti/backoff/v7"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
@@ -216,7 +216,7 @@ func (c *Client) do(ctx context.Context, req request) error {
 		return context.Cause(ctx)
 	}
 
-	return err
+	return backoff.LastError(err) // Callers want the request's error, without the reason for stopping.
 }
 
 // refusal returns a permanent error if the latest handshake with every configured replica was
