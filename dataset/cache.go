@@ -76,7 +76,7 @@ type cachedRows struct {
 
 // rowsKey returns the key of a file's cachedRows.
 func rowsKey(fsys fs.FS, name string, opt rows.Options) string {
-	opt.Optional, opt.Explicit = nil, nil
+	opt.Optional, opt.Watched, opt.Explicit = nil, nil, nil
 	if _, format, _, _ := rows.FormatOf(name); format != ".json" { // Only a document has several tables.
 		opt.Keys, opt.AllTables = nil, false
 	}

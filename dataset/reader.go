@@ -23,6 +23,9 @@ func (r *splitReader) options(maxRow int) rows.Options {
 	}
 
 	// The holdout reads the default template's fields.
+	if r.marks != nil {
+		opt.Watched = r.marks.watched
+	}
 	opt.Optional = slices.Concat(r.extra, r.spec.templates[DPT].source.fields(), []string{r.spec.SplitColumn},
 		r.spec.OptionalFields())
 	opt.Optional = slices.DeleteFunc(opt.Optional, func(name string) bool { return name == "" })

@@ -233,7 +233,7 @@ func TestColumnOfSplitsIsObeyedOrRefused(t *testing.T) {
 		{"split", "train,,val,test", `rows.csv:3: column "split" is the string ""`},
 		{"split", "train,train,holdout,holdout", `rows.csv:4: column "split" is the string "holdout"`},
 		{"split", ",,test,test", `rows.csv:2: column "split" is the string ""`},
-		{"split", "val,val,test,test", "marks every row as val or test"},
+		{"split", "val,val,test,test", "marks rows as val or test, but none as train"},
 	} {
 		data := "text,label," + tt.column + "\n"
 		for i, value := range strings.Split(tt.values, ",") {
@@ -242,6 +242,9 @@ func TestColumnOfSplitsIsObeyedOrRefused(t *testing.T) {
 		fsys := fstest.MapFS{"rows.csv": {Data: []byte(data + ",,\n")}}
 
 		task, err := inferTextAndLabel(fsys, Inference{File: "rows.csv"})
+		if err == nil {
+			_, err = LoadTraining(fsys, task, "")
+		}
 		if err != nil {
 			assert.ErrorContains(t, err, tt.want, tt.values)
 			continue

@@ -46,6 +46,9 @@ func TestValuesMarkSplitsWhateverTheColumnIsCalled(t *testing.T) {
 		",,,,train,train,test":             `column "phase" is the string ""`,
 		"train,train,holdout,holdout":      `column "phase" is the string "holdout"`,
 		"development,production,test,test": "4 rows",
+		"Training,PublicTest,PrivateTest":  `column "phase" is the string "PublicTest"`,
+		"train,test_a,test_b":              `column "phase" is the string "test_a"`,
+		"Test 1,Test 2,Test 3":             "3 rows",
 	} {
 		fsys := phaseFiles(t, phases)
 		for file := range fsys {
@@ -57,6 +60,55 @@ func TestValuesMarkSplitsWhateverTheColumnIsCalled(t *testing.T) {
 			assert.Contains(t, got, want, "%s in %s", phases, file)
 		}
 	}
+}
+
+func TestHeldOutRowsAreRefusedWithoutTrainingRows(t *testing.T) {
+	const refused = `column "phase" marks rows as val or test, but none as train`
+	for phases, want := range map[string]string{
+		"test,test,test":          refused,
+		"dev,dev,test":            refused,
+		",,test,test":             refused,
+		"fit,fit,test,test":       refused,
+		"trainval,Test,Test":      refused,
+		"0,1,2,holdout,holdout":   refused,
+		"control,test,test":       "3 rows",
+		",,,test":                 "4 rows",
+		",valid,valid":            "3 rows",
+		"fit,unfit,learning,trap": "4 rows",
+
+		strings.Repeat(",", 250) + "test,test":          refused,
+		strings.Repeat("fit,", 250) + "test,test":       refused,
+		strings.Repeat("fit,test,", 20) + "fit":         refused,
+		strings.Repeat(",", 250) + "a late,remark,test": "253 rows",
+	} {
+		fsys := phaseFiles(t, phases)
+		for file := range fsys {
+			d, err := infer(fsys, file, io.Discard)
+			require.NoError(t, err, "dpt eval infers its task from the rows that it scores")
+			d.Holdout = false
+			train, err := LoadTraining(fsys, must(NewTask(d)), "")
+			got := fmt.Sprint(err)
+			if err == nil {
+				got = fmt.Sprint(train.Len(), " rows")
+			}
+			assert.Contains(t, got, want, "%s in %s", phases, file)
+		}
+	}
+}
+
+func TestUnusedColumnsCauseNoError(t *testing.T) {
+	data := "t,l,note,x,x,\n" + strings.Repeat("a,y,,,,\nb,n,,,,\n", 110) + "c,y,caf\xe9,,,\n"
+	fsys := fstest.MapFS{"all.csv": {Data: []byte(data)}}
+	d := must(infer(fsys, "all.csv", io.Discard))
+	d.Holdout = false
+	assert.Equal(t, 221, must(LoadTraining(fsys, must(NewTask(d)), "")).Len())
+}
+
+func TestAClassMayBeCalledTest(t *testing.T) {
+	fsys := fstest.MapFS{"all.csv": {Data: []byte("t,l\na,test\nb,train\nc,test\nd,train\n")}}
+	d := must(infer(fsys, "all.csv", io.Discard))
+	d.Holdout = false
+	assert.Equal(t, 4, must(LoadTraining(fsys, must(NewTask(d)), "")).Len())
 }
 
 func TestTaskConfigDoesNotTrainOnMarkedRows(t *testing.T) {

@@ -92,6 +92,8 @@ type Options struct {
 	// have. Other columns are not decoded and cannot cause an error, unless AllColumns is set.
 	Fields, Optional []string
 	AllColumns       bool
+	// Watched holds those of Optional that are only searched for words, so that a table may have any bytes there.
+	Watched []string
 	// textColumns also reads Parquet's columns of strings, which a table and JSON always have at hand.
 	textColumns bool
 

@@ -10,8 +10,12 @@ import (
 // searchedRows is the number of rows in which FindColumns looks.
 const searchedRows = 200
 
+// maxBlankColumns keeps a wide and sparse table from being decoded whole.
+const maxBlankColumns = 16
+
 // FindColumns returns the sorted names of the columns, used or not, in which one of a file's first rows
-// has a text that matches. It stops at an error, which reading the file reports.
+// has a text that matches. It adds those that are blank in all of these rows, because only later ones can
+// tell. It stops at an error, which reading the file reports.
 func FindColumns(fsys fs.FS, name string, opt Options, matches func(text string) bool) []string {
 	file, err := fsys.Open(name)
 	if err != nil {
@@ -26,6 +30,7 @@ func FindColumns(fsys fs.FS, name string, opt Options, matches func(text string)
 	}
 
 	found := map[string]bool{}
+	blanks := map[string]int{}
 	for range searchedRows {
 		row, err := reader.Next()
 		if errors.Is(err, ErrHeader) {
@@ -38,6 +43,8 @@ func FindColumns(fsys fs.FS, name string, opt Options, matches func(text string)
 			for i, cell := range table.Cells() {
 				if matches(cell) {
 					found[table.Columns[i]] = true
+				} else if cell == "" {
+					blanks[table.Columns[i]]++
 				}
 			}
 			continue
@@ -45,7 +52,17 @@ func FindColumns(fsys fs.FS, name string, opt Options, matches func(text string)
 		for column, value := range row.Members() {
 			if value[0] == '"' && matches(unquote(value)) {
 				found[column] = true
+			} else if IsBlank(value) {
+				blanks[column]++
 			}
+		}
+	}
+
+	// A repeated name, which cannot be read, has a higher count.
+	maps.DeleteFunc(blanks, func(column string, n int) bool { return n != searchedRows || column == "" })
+	if len(blanks) <= maxBlankColumns {
+		for column := range blanks {
+			found[column] = true
 		}
 	}
 	return slices.Sorted(maps.Keys(found))
