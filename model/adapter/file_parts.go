@@ -98,6 +98,10 @@ func WindowLength(metadata map[string]string) int {
 	return max(n, 0)
 }
 
+// LongSourcesKey is the metadata key of an adapter whose training read more than a few sources in several
+// windows. A program that truncates them would not reach its scores.
+const LongSourcesKey = "long_sources"
+
 // WarnIfUntrained logs a warning if the adapter at path is the initial state of its run.
 func (file File) WarnIfUntrained(log *slog.Logger, path string) {
 	if file.Metadata["step"] != "0" {

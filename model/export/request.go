@@ -53,7 +53,7 @@ func DefaultFormat(saved adapter.File, out string) string {
 	switch {
 	case strings.EqualFold(filepath.Ext(out), ".gguf"):
 		return FormatGGUF
-	case mergesAsClassifier(saved):
+	case mergesAsClassifier(saved) && !needsWindows(saved):
 		return FormatMerged
 	case saved.LoadsInPEFT():
 		return FormatPEFT
@@ -83,6 +83,10 @@ func (r *Request) CheckFormat() error {
 		}
 		return setting.Errorf("%s has a prompt, which cannot be merged into the weights; use %s adapter, or %s with "+
 			"%s lora", r.Source, format, train, method)
+	case r.Format == FormatMerged && needsWindows(saved):
+		return setting.Errorf("%s was trained on long texts, which sentence-transformers would truncate; use %s "+
+			"adapter, which reads them whole, or train with %s %d", r.Source, format,
+			setting.Name("max-source-length"), adapter.WindowLength(saved.Metadata))
 	}
 	return nil
 }
@@ -100,6 +104,9 @@ func (r *Request) Write() error {
 
 // mergesAsClassifier reports whether an adapter can become a model of sentence-transformers.
 func mergesAsClassifier(saved adapter.File) bool { return saved.Head != nil && saved.Mergeable() }
+
+// needsWindows reports whether an adapter's usual inputs are too long for its base model alone.
+func needsWindows(saved adapter.File) bool { return saved.Metadata[adapter.LongSourcesKey] != "" }
 
 // Merges reports whether the format includes the base model.
 func (r *Request) Merges() bool { return r.Format == FormatMerged || r.Format == FormatGGUF }

@@ -30,8 +30,8 @@ func exportCommand() *cli.Command {
 		"Export the adapter of RUN, which is a run directory or an adapter, and print the path of the result.")
 	cmd.Short = "Export for PEFT, Transformers, llama.cpp or Ollama"
 	cmd.Notes = "merged and gguf are complete float32 models with the tokenizer and any LoRA merged into the " +
-		"weights. With merged, a linear head without a prompt becomes a sentence-transformers model, which " +
-		"truncates long inputs. gguf needs a decoder-only model, and also writes NAME.Modelfile for Ollama. " +
+		"weights. With merged, a linear head without a prompt becomes a sentence-transformers model, unless " +
+		"it was trained on long texts. gguf needs a decoder-only model, and also writes NAME.Modelfile for Ollama. " +
 		"Prompts cannot be merged. adapter writes a directory like that of a run, which includes a module for " +
 		"Transformers unless the model is decoder-only. peft is the same, but fails if PEFT cannot run the adapter. " +
 		"To share the result, upload it with: hf upload OWNER/NAME PATH"
@@ -45,7 +45,7 @@ func exportCommand() *cli.Command {
 	g.Choice(&f.Format, "format", "write an adapter for from_pretrained, one for PEFT, a Transformers directory, "+
 		"or a file for llama.cpp and Ollama",
 		export.FormatAdapter, export.FormatPEFT, export.FormatMerged, export.FormatGGUF).
-		DefaultText("gguf for FILE.gguf, merged for a head without a prompt, otherwise peft or adapter")
+		DefaultText("gguf for FILE.gguf, merged for a head on short texts, otherwise peft or adapter")
 	g.String(&f.Out, "out", "write to `PATH`", cli.NotEmpty).DefaultText("NAME-FORMAT or NAME.gguf, named after RUN")
 	g.String(&f.Model, "model", "check the adapter against, and read the base model from, "+flags.ModelUsage,
 		flags.CheckModel).DefaultText("the adapter's base model")

@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"fmt"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -57,11 +58,33 @@ func TestEncoderReadsTheWholeDocument(t *testing.T) {
 	assert.Contains(t, errs, "truncated", "beyond the limit")
 
 	out := filepath.Join(t.TempDir(), "out")
-	code, _, errs := cmdtest.Run(t, nil, "export", run, "--out", out)
+	code, _, errs := cmdtest.Run(t, nil, "export", run, "--format", "merged", "--out", out)
+	assert.NotZero(t, code)
+	assert.Contains(t, errs, "use --format adapter, which reads them whole, or train with --max-source-length 21")
+
+	cmdtest.MustRun(t, nil, "export", run, "--base-model", "me/mpnet", "--out", out)
+	assert.FileExists(t, filepath.Join(out, "modeling_dpt.py"))
+	assert.NoFileExists(t, filepath.Join(out, "modules.json"))
+}
+
+func TestClassifierOfShortTextsIsMerged(t *testing.T) {
+	testutil.Extended(t)
+	encoder, err := filepath.Abs(encoders + "mpnet")
+	require.NoError(t, err)
+	t.Chdir(t.TempDir())
+	rows := "text,label\n" + opening + ",no\n" // One outlier does not change the format.
+	for i := range 120 {
+		rows += fmt.Sprintf("%s %d,%s\n", []string{"cold", "ok"}[i%2], i, []string{"no", "yes"}[i%2])
+	}
+	cmdtest.WriteFile(t, ".", "train.csv", rows)
+	cmdtest.MustRun(t, nil, "train", "--model", encoder, "--data", "train.csv", "--threads", "1",
+		"--text-column", "text", "--label-column", "label", "--out", "run")
+
+	code, _, errs := cmdtest.Run(t, nil, "export", "run", "--out", "out")
 	require.Zero(t, code, errs)
 	assert.Contains(t, errs, "truncates long inputs")
-	assert.Contains(t, string(testutil.ReadFile(t, filepath.Join(out, "README.md"))), "inputs of up to 21 tokens")
-	assert.Contains(t, string(testutil.ReadFile(t, filepath.Join(out, "sentence_bert_config.json"))), ": 21")
+	assert.Contains(t, string(testutil.ReadFile(t, "out", "README.md")), ".input_ids) > 21:")
+	assert.Contains(t, string(testutil.ReadFile(t, "out", "sentence_bert_config.json")), ": 21")
 }
 
 // An adapter that records no window was trained on truncated texts.
