@@ -187,6 +187,9 @@ func TestPredictTakesNoNameOfRowsForAText(t *testing.T) {
 		{[]string{path, data}, `"source":"in the file"`},
 		{[]string{"--adapter", path, data}, `"source":"in the file"`},
 		{[]string{path, other}, "shop_test.csv; name the file"},
+		{[]string{path, "./absent"}, "no such file"},
+		{[]string{path, "absent/"}, "no such file"},
+		{[]string{path, "and/or"}, `"source":"and/or"`},
 		{[]string{"--task", "cb,rte"}, "want one task"},
 	} {
 		_, stdout, stderr := cmdtest.Run(t, strings.NewReader("piped\n"),
