@@ -144,7 +144,8 @@ func TestTutorial(t *testing.T) {
 }
 
 // TestReadmeExample runs the README's job and its Python program on the published checkpoint. The local
-// data replaces the download, and the job is shortened.
+// data replaces the download. The job is shortened, so the program gets the stored result of the whole one,
+// which every CPU reproduces. If that job's defaults change, store its new adapter.safetensors.
 func TestReadmeExample(t *testing.T) {
 	requirePython(t)
 	commands := commandsIn(sectionOf(t, "README.md", "Try it"))
@@ -158,7 +159,13 @@ func TestReadmeExample(t *testing.T) {
 	data := testutil.DataPath(t, "superglue")
 	startIn(t, realHub, "/bin/sh", "-c", `cd "$0" && exec `+train+shorten, dir, data).mustEnd(0)
 
-	assert.Equal(t, "contradiction\n", runPythonOf(t, "README.md", dir))
+	stored, err := filepath.Abs("testdata/readme_cb.safetensors")
+	require.NoError(t, err)
+	require.NoError(t, os.RemoveAll(filepath.Join(dir, "runs/cb/adapter")))
+	startIn(t, realHub, "/bin/sh", "-c", `cd "$0" && exec bin/dpt export "$1" --out runs/cb/adapter`, dir, stored).
+		mustEnd(0)
+
+	assert.Equal(t, "entailment\ncontradiction\n", runPythonOf(t, "README.md", dir))
 }
 
 func requirePython(t *testing.T) {
