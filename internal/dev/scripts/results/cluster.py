@@ -12,8 +12,7 @@ import sections
 ROOT = pathlib.Path(__file__).resolve().parents[4]
 RESULTS = ROOT / "docs/results/cluster"
 
-METHODS = {"dpt": "DPT", "per-layer": "Per-layer DPT", "slow-link": "Per-layer DPT, rank 4", "lora": "LoRA",
-           "evaluation": "DPT, evaluation"}
+METHODS = {"dpt": "DPT", "per-layer": "Per-layer DPT", "lora": "LoRA", "evaluation": "DPT, evaluation"}
 NETWORKS = {"lan": "LAN", "lan-dilated": "LAN, dilated", "wan": "WAN", "wan-dilated": "WAN, dilated",
             "wan-loss": "WAN, 1% loss", "wan-nat": "WAN, all behind NAT"}
 MEASURED = slice(-16, None)  # These steps of a scaling run are measured.
@@ -35,7 +34,8 @@ class Scaling:
     def __init__(self):
         self.runs = collections.defaultdict(list)
         for run in read("scaling"):
-            self.runs[Cell(*(run[field] for field in Cell._fields))].append(run)
+            if run["method"] in METHODS:
+                self.runs[Cell(*(run[field] for field in Cell._fields))].append(run)
 
     def times(self, cell):
         return [statistics.mean(run["steps_ms"][MEASURED]) for run in self.runs[cell]]
@@ -134,17 +134,6 @@ def write_calibration():
     sections.write_table("calibration", ["Method", "Per pass, ms", "Per token, ms", "Passes", "Median error"], rows)
 
 
-def write_estimates():
-    runs = read("gpu_estimates")
-    one_gpu = {run["model"]: run["step_ms"] for run in runs if run["network"] == "LAN" and run["workers"] == 1}
-    rows = collections.defaultdict(list)
-    for run in runs:
-        speedup = one_gpu[run["model"]] / run["step_ms"]
-        rows[run["model"], run["network"]].append(f"{run['step_ms']:.0f} ({speedup:.1f}×)")
-    sections.write_table("gpu-estimates", ["Estimate for", "Network", "1 GPU", "4 GPUs", "8 GPUs"],
-                         [[*key, *cells] for key, cells in rows.items()])
-
-
 plt.rcParams.update({"svg.fonttype": "none", "svg.hashsalt": "dpt", "axes.spines.top": False,
                      "axes.spines.right": False, "axes.grid": True, "grid.alpha": 0.25, "axes.titlesize": 11})
 
@@ -154,4 +143,3 @@ if __name__ == "__main__":
     write_scaling_table(results)
     plot_scaling(results)
     write_calibration()
-    write_estimates()

@@ -380,10 +380,9 @@ def budget(run):
     """Compares the default length with twice the steps that it took."""
     model = f"--model google/flan-t5-small {COLUMNS}"
     results = {}
-    for data, prompt in ("banking77", ""), ("disfl", ""), ("banking77", shape(10, 4)):
-        default = run(data, f"{model} {prompt}".strip())
-        doubled = default and run(data, f"{model} --steps {2 * default['steps']} {prompt}".strip())
-        results[data, prompt] = default, doubled
+    for data in "banking77", "disfl":
+        default = run(data, model)
+        results[data] = default, default and run(data, f"{model} --steps {2 * default['steps']}")
     return results
 
 

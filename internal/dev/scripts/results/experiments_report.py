@@ -61,13 +61,13 @@ def minutes(run):
 
 
 def budget():
-    def row(prompt, length, run):
+    def row(length, run):
         best = best_evaluation(run)
-        return [TITLES[run["data"]], "10 vectors, rank 4" if prompt else "Default", length, f"{run['steps']:,}",
+        return [TITLES[run["data"]], length, f"{run['steps']:,}",
                 score(best["metrics"]), f"{best['loss']:.3f}", score(run["test"]), minutes(run)]
 
-    return ["Data", "Prompts", "Length", "Steps", "Validation", "Validation loss", "Test", "CPU minutes"], [
-        row(prompt, length, run) for (_, prompt), runs in experiments.budget(lookup).items()
+    return ["Data", "Length", "Steps", "Validation", "Validation loss", "Test", "CPU minutes"], [
+        row(length, run) for runs in experiments.budget(lookup).values()
         for length, run in zip(["Default", "Twice as long"], runs) if run]
 
 
