@@ -193,7 +193,6 @@ func (s Study) scoreRun(ctx context.Context, pipe *pipeline.Pipeline, c candidat
 		}
 		unseen, _ := split.Unseen()
 		scores.Unseen += unseen
-		scores.Files = append(scores.Files, split.Files...)
 		scores.Sampled = scores.Sampled || split.Sampled
 		if len(c.splits) > 1 {
 			result.Tally = result.Tally.OfTask(split.Task)

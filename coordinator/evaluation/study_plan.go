@@ -61,9 +61,6 @@ func (s Study) planRun(ctx context.Context, f sweep.Found, loaded map[string][]S
 		if err != nil {
 			return nil, err
 		}
-		for _, split := range loaded[key] {
-			s.Rows.Logger.Info("rows to score", "files", dataset.DescribeFiles(split.Files), "examples", split.Scored())
-		}
 	}
 
 	c := &candidate{Found: f, splits: slices.Clone(loaded[key])}

@@ -35,10 +35,8 @@ type Scores struct {
 	AdapterStep int64  `json:"adapter_step"`
 	// RowsDigest identifies the rows, however the run words them; see run.Run.EvalRowsDigest.
 	RowsDigest string `json:"rows_digest"`
-	// Files holds the paths from which they were read. It is nil in the files of release 0.12.
-	Files    []string `json:"files,omitempty"`
-	Examples int      `json:"examples"`
-	Sampled  bool     `json:"sampled,omitempty"` // Sampled is set if the examples are a sample of those rows.
+	Examples   int    `json:"examples"`
+	Sampled    bool   `json:"sampled,omitempty"` // Sampled is set if the examples are a sample of those rows.
 	// Unseen counts the examples with a label that training lacks.
 	Unseen int `json:"unseen_labels,omitempty"`
 	// DType is the requested one, and Numerics the class that computed the scores.

@@ -46,7 +46,6 @@ func TestSweepGetsTestScoresAndPredictionsSufficeForErrors(t *testing.T) {
 	assert.Contains(t, stderr, "were trained on")
 
 	code, table, stderr := cmdtest.Run(t, nil, "eval", out, "--split", "test")
-	assert.Regexp(t, `files=\S*test\.\w+ examples=9`, stderr)
 	require.Zero(t, code, stderr)
 	assert.Equal(t, 2, strings.Count(stderr, "scoring the test rows"))
 	_, again, stderr := cmdtest.Run(t, nil, "eval", out, "--data", data+"/test.csv")
