@@ -79,8 +79,9 @@ finish continued --data train.csv --text-column text --target-column answer --in
 mv lora/adapter.safetensors lora.safetensors
 
 # await_steps waits until the run that matches a pattern has two steps.
+# shellcheck disable=SC2086 # The pattern must be expanded each time.
 await_steps() {
-  until [ "$(cat "$1"/metrics.jsonl 2>/dev/null | wc -l)" -ge 2 ]; do sleep 0.002; done
+  until [ "$(cat $1/metrics.jsonl 2>/dev/null | wc -l)" -ge 2 ]; do sleep 0.002; done
 }
 
 "$bin/dpt" train $(<train.flags) --out undisturbed/train
