@@ -161,6 +161,7 @@ def replies():
 def peer():
     sample_superglue(2)
     script("bench/peer.py", DPT, "data/superglue", "--steps=1", "--rounds=1")
+    script("bench/fine_tuning.py", DPT, "data/superglue", "--steps=1", "--rounds=1")
     script("bench/breadth/run.py", DPT, DATA, "work", "export", "loader")
 
 

@@ -25,11 +25,11 @@ from parity import reference
 
 T5, SMOLLM = "google-t5/t5-small", "HuggingFaceTB/SmolLM2-135M-Instruct"
 T5_BASE, FLAN_T5 = "google-t5/t5-base", "google/flan-t5-small"
-METHODS = {"dpt": "DPT", "lora": "LoRA", "ft": "Full fine-tuning"}
+METHODS = {"dpt": "DPT", "lora": "LoRA"}
 TASKS = {"wic": "WiC", "rte": "RTE", "boolq": "BoolQ", "record": "ReCoRD"}
 # A case is a model, a method, a task and a batch size.
 CASES = [(T5, "dpt", "rte", 16), (T5, "dpt", "boolq", 16), (T5, "dpt", "record", 8), (T5_BASE, "dpt", "record", 4),
-         (FLAN_T5, "lora", "rte", 16), (SMOLLM, "lora", "wic", 16), (T5, "ft", "rte", 16)]
+         (FLAN_T5, "lora", "rte", 16), (SMOLLM, "lora", "wic", 16)]
 DTYPES = {"f32": torch.float32, "bf16": torch.bfloat16}
 WARMUP = 2  # dpt sizes its memory in the first step, and touches it in the second.
 IGNORED = -100  # Transformers computes no loss for this label.
