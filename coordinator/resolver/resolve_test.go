@@ -201,8 +201,9 @@ func TestPaperRecipe(t *testing.T) {
 			assert.True(t, strings.HasPrefix(source, prefix), "got source %q, want the prefix %q", source, prefix)
 		}
 
-		metrics, score, err := j.Eval.Score(slices.Repeat([]string{"0"}, j.Eval.Len()))
+		tally, score, err := j.Eval.Score(slices.Repeat([]string{"0"}, j.Eval.Len()))
 		require.NoError(t, err)
+		metrics := tally.Metrics()
 		wantScore, _ := metrics.Get(want)
 		assert.Equal(t, wantScore, score, "%s: want %s of %v", metric, want, metrics)
 
