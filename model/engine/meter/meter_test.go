@@ -95,15 +95,19 @@ func TestMeasures(t *testing.T) {
 }
 
 // masker is an engine that claims to skip zeros.
-type masker struct{ engine.Engine }
+type masker struct {
+	engine.Engine
+	engine.Unfused
+}
 
-func (m masker) LinearBackwardMasked(dx, dy engine.Tensor, w engine.Linear, _ engine.Mask) {
-	m.LinearBackward(dx, dy, w, false)
+func (m masker) LinearReLUBackward(dx, dy engine.Tensor, w engine.Linear, positive engine.Mask) bool {
+	engine.LinearReLUBackward(m.Engine, dx, dy, w, positive)
+	return true
 }
 
 // Work that an engine may skip must not count as executed.
 func TestSparseMatmuls(t *testing.T) {
-	m := meter.New(masker{portable.New[float32](1)})
+	m := meter.New(masker{Engine: portable.New[float32](1)})
 	defer m.Close()
 
 	w, err := m.NewLinear(engine.LinearSpec{In: 4, Weights: [][]float32{make([]float32, 16)}})
