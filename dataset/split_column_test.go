@@ -96,6 +96,72 @@ func TestHeldOutRowsAreRefusedWithoutTrainingRows(t *testing.T) {
 	}
 }
 
+// nestedPhaseFiles is like phaseFiles for the field "meta.origin.split".
+func nestedPhaseFiles(t *testing.T, phases string) fstest.MapFS {
+	type origin struct {
+		Split string `parquet:"split"`
+		Image []byte `parquet:"image"` // Reading this member would be an error.
+	}
+	type meta[T any] struct {
+		Origin T `parquet:"origin"`
+	}
+	type row[T any] struct {
+		T    string  `parquet:"t"`
+		L    string  `parquet:"l"`
+		Meta meta[T] `parquet:"meta"`
+	}
+	type texts = map[string]string
+	var structs []row[origin]
+	var withMaps []row[texts]
+	var lines []byte
+	for i, phase := range strings.Split(phases, ",") {
+		text, label := fmt.Sprint("row ", i), []string{"y", "n"}[i%2]
+		structs = append(structs, row[origin]{text, label, meta[origin]{origin{phase, []byte{0xff}}}})
+		withMaps = append(withMaps, row[texts]{text, label, meta[texts]{texts{"split": phase}}})
+		lines = fmt.Appendf(lines, `{"t": %q, "l": %q, "meta": {"origin": {"split": %q}}}`+"\n", text, label, phase)
+	}
+
+	var ofStructs, ofMaps bytes.Buffer
+	require.NoError(t, parquet.Write(&ofStructs, structs))
+	require.NoError(t, parquet.Write(&ofMaps, withMaps))
+	return fstest.MapFS{
+		"a.jsonl": {Data: lines}, "structs.parquet": {Data: ofStructs.Bytes()}, "maps.parquet": {Data: ofMaps.Bytes()},
+	}
+}
+
+func TestANestedFieldMarksSplits(t *testing.T) {
+	for phases, want := range map[string]string{
+		"train,train,test,test,test": "2 rows, and 3 to test",
+		"train,,extra":               "3 rows",
+		"rest,rest,test":             `column "meta.origin.split" is the string "rest"`,
+		"train,train,test,tset":      `column "meta.origin.split" is the string "tset"`,
+		"test,test,test":             "but none as train",
+
+		strings.Repeat("train,", 250) + "test": "250 rows, and 1 to test",
+		strings.Repeat(",", 250) + "test,test": `column "meta.origin.split" is the string ""`,
+	} {
+		fsys := nestedPhaseFiles(t, phases)
+		describe := func(file string) string {
+			d, err := infer(fsys, file, io.Discard)
+			if err != nil {
+				return err.Error()
+			}
+			d.Holdout = false
+			train, err := LoadTraining(fsys, must(NewTask(d)), "")
+			if err != nil {
+				return err.Error()
+			} else if d.SplitColumn == "" {
+				return fmt.Sprint(train.Len(), " rows")
+			}
+			test := must(Load(fsys, train.Task, "test", ""))
+			return fmt.Sprint(train.Len(), " rows, and ", len(test.Eval), " to test")
+		}
+		for file := range fsys {
+			assert.Contains(t, describe(file), want, "%s in %s", phases, file)
+		}
+	}
+}
+
 func TestUnusedColumnsCauseNoError(t *testing.T) {
 	data := "t,l,note,x,x,\n" + strings.Repeat("a,y,,,,\nb,n,,,,\n", 110) + "c,y,caf\xe9,,,\n"
 	fsys := fstest.MapFS{"all.csv": {Data: []byte(data)}}

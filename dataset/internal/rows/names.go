@@ -125,6 +125,11 @@ func holdsAny(column string, fields []string) bool {
 	return slices.ContainsFunc(fields, func(field string) bool { return holds(column, field) })
 }
 
+// Requires reports whether a column or a dotted path is one of Fields, or a part of one.
+func (opt Options) Requires(path string) bool {
+	return slices.ContainsFunc(opt.Fields, func(field string) bool { return holds(field, path) })
+}
+
 // uses reports whether a column is read.
 func (opt Options) uses(column string) bool {
 	return opt.AllColumns || holdsAny(column, opt.Fields) || holdsAny(column, opt.Optional)
