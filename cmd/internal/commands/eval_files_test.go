@@ -3,6 +3,7 @@ package commands
 import (
 	"encoding/json"
 	"fmt"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -26,8 +27,11 @@ func writeQuestions(t *testing.T, name string, rows int) {
 
 func TestEvalScoresAndNamesTheFileThatWasMeant(t *testing.T) {
 	t.Chdir(t.TempDir())
+	require.NoError(t, os.Mkdir("copy", 0o700))
+	require.NoError(t, os.Mkdir("other", 0o700))
 	for name, rows := range map[string]int{
 		"shop_train.csv": 12, "shop_dev.csv": 2, "shop_test.csv": 3, "train.csv": 7, "val.csv": 4, "test.csv": 5,
+		"copy/shop_train.csv": 2, "copy/shop_test.csv": 6, "copy/test.csv": 2, "other/test.csv": 8,
 	} {
 		writeQuestions(t, name, rows)
 	}
@@ -43,7 +47,10 @@ func TestEvalScoresAndNamesTheFileThatWasMeant(t *testing.T) {
 		"run --split test":                       "3 of shop_test.csv",
 		"run --data shop_train.csv":              "12 of shop_train.csv",
 		"run --data shop_train.csv --split test": "3 of shop_test.csv",
-		"run --data . --split test":              "5 of test.csv",
+		"run --data . --split test":              "3 of shop_test.csv",
+		"run --data .":                           "2 of shop_dev.csv",
+		"run --data copy --split test":           "6 of shop_test.csv",
+		"run --data other --split test":          "8 of test.csv",
 
 		"peft.safetensors --data shop_train.csv" + columns: "12 of shop_train.csv",
 		"--data train.csv" + columns:                       "7 of train.csv",
@@ -59,4 +66,18 @@ func TestEvalScoresAndNamesTheFileThatWasMeant(t *testing.T) {
 		require.Len(t, got.Files, 1, args)
 		assert.Equal(t, want, fmt.Sprint(got.Examples, " of ", filepath.Base(got.Files[0])), args)
 	}
+	assert.Contains(t, cmdtest.MustRun(t, nil, "predict", "run", ".", "--show-source"), "shop_test.csv 2")
+}
+
+func TestADirectoryMeansTheRowsThatTheRunsColumnMarks(t *testing.T) {
+	t.Chdir(t.TempDir())
+	writeQuestions(t, "test.csv", 5)
+	cmdtest.WriteFile(t, ".", "all.csv", "q,a,split\na,x,train\nb,y,train\nc,x,val\nd,x,test\ne,y,test\n")
+	cmdtest.MustRun(t, nil, append(strings.Fields("train --data all.csv --out run --steps 1 --batch-size 1 "+
+		"--prompt-length 2 --threads 1 --text-column q --target-column a"), "--model", cmdtest.ModelDir)...)
+
+	assert.Contains(t, cmdtest.MustRun(t, nil, "eval", "run", "--data", ".", "--split", "test"), `"examples":2`)
+	code, _, stderr := cmdtest.Run(t, nil, "predict", "run", ".")
+	assert.NotZero(t, code)
+	assert.Contains(t, stderr, "its test split is only a part of all.csv")
 }

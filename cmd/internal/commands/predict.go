@@ -141,14 +141,17 @@ func (f *predictOptions) run(ctx context.Context, cmd *cli.Command, schema *pipe
 		return err
 	}
 
-	if err := f.findRows(schema.Task, cli.DefaultLog().Logger(std.Err)); err != nil {
+	taskFor := func(data string) dataset.Task {
+		if f.trained == nil {
+			return schema.Task
+		}
+		return evaluation.ForData(schema.Task, f.trained.run, data)
+	}
+	if err := f.findRows(taskFor(f.data), cli.DefaultLog().Logger(std.Err)); err != nil {
 		return err
 	}
 
-	task := schema.Task
-	if f.trained != nil {
-		task = evaluation.ForData(task, f.trained.run, f.data)
-	}
+	task := taskFor(f.data) // A directory has now become a file.
 	reading := task.Config()
 	reading.Dialect, err = f.columns.dialect(cmd, task)
 	if err != nil {
