@@ -9,7 +9,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/internal/format"
 	"github.com/dptune/dpt/internal/fsutil"
@@ -58,30 +57,39 @@ func (r *Request) writeModel(saved adapter.File, logger *slog.Logger) error {
 		return r.writeDir(func(dir string) error { return writeClassifier(dir, saved, arch, m, trained.Files) })
 	}
 
-	tasks, name, _ := dataset.DescribedTasks(saved.Metadata) // The export does not depend on them.
-	for _, task := range tasks {
-		template := cmp.Or(task.Config().Templates[name].Source, task.Config().Source)
-		fields, _ := task.Fields(name)
-		verbatim := len(fields) == 1 && template == "{"+fields[0]+"}"
-		if !verbatim {
-			logger.Warn("the export does not apply the task's template; format the model's inputs as in training",
-				dataset.TaskAttr(task.Name()), "template", template)
-		}
-	}
-
 	if r.Format == FormatGGUF && !base.DecoderOnly {
 		return setting.Errorf("%s gguf needs a decoder-only model, not %s; use %s merged",
 			setting.Name("format"), base.ModelType, setting.Name("format"))
 	}
 	if r.Format == FormatMerged {
-		files, err := TokenizerFiles(trained.Files, trained.Tokenizer)
+		return r.writeMerged(saved, m, trained, base.DecoderOnly)
+	}
+
+	for _, w := range wordingsOf(saved) {
+		w.warn(logger, "format the model's inputs as in training")
+	}
+	return r.writeGGUF(saved, arch, m, trained.Tokenizer, logger)
+}
+
+// writeMerged writes a model of Transformers. If its inputs need formatting, its card has the code for that.
+func (r *Request) writeMerged(
+	saved adapter.File, m *checkpoint.Model, trained adapter.Tokenization, decoderOnly bool,
+) error {
+	files, err := TokenizerFiles(trained.Files, trained.Tokenizer)
+	if err != nil {
+		return err
+	}
+
+	if wordings := wordingsOf(saved); wordings != nil {
+		files[cardFile], err = mergedCard(saved, wordings, decoderOnly)
 		if err != nil {
 			return err
 		}
-		return r.writeDir(func(dir string) error { return Transformers(dir, saved.LoRA, m, files) })
+		for _, w := range wordings {
+			w.warn(r.Logger, "use the code in its "+cardFile)
+		}
 	}
-
-	return r.writeGGUF(saved, arch, m, trained.Tokenizer, logger)
+	return r.writeDir(func(dir string) error { return Transformers(dir, saved.LoRA, m, files) })
 }
 
 // writeGGUF writes r.Out and its Modelfile.

@@ -132,3 +132,16 @@ func TestExportForPEFTNeedsNoModel(t *testing.T) {
 	checkAdapter(t, out, file, "some/model")
 	assert.NotContains(t, listDir(t, out), "modeling_dpt.py")
 }
+
+func TestMergedModelsCardFormatsItsInputs(t *testing.T) {
+	t.Chdir(t.TempDir())
+	cmdtest.WriteFile(t, ".", "train.csv", "q.1,a\nb,c\nd,e\n")
+	cmdtest.MustRun(t, nil, "train", "--model", cmdtest.ModelDir, "--data", "train.csv", "--text-column", "q.1",
+		"--target-column", "a", "--source-prefix", `say "{q.1}": `, "--method", "lora", "--max-target-length", "7",
+		"--steps", "1", "--batch-size", "1", "--threads", "1", "--eval-every", "-1", "--out", "run")
+	cmdtest.MustRun(t, nil, "export", "run", "--format", "merged", "--out", "merged")
+
+	card := string(testutil.ReadFile(t, "merged", "README.md"))
+	assert.Contains(t, card, `text = "say \"{{q.1}}\": {0}".format(row["q.1"])`)
+	assert.Contains(t, card, "max_new_tokens=7,")
+}
