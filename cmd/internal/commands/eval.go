@@ -216,7 +216,8 @@ func (f *evalOptions) choseState(splits []evaluation.Split) bool {
 
 // isRunsResult tells the best adapter of a run from its final one.
 func (f *evalOptions) isRunsResult() bool {
-	return adapter.Find(filepath.Dir(f.adapter)) == filepath.Clean(f.adapter)
+	path := filepath.Clean(f.adapter)
+	return path == adapter.Find(runDirOf(path)) || filepath.Base(path) == adapter.PEFTDirName
 }
 
 // splitsConfig returns the config that selects the rows of the flags.

@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"path/filepath"
 	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
@@ -27,7 +26,7 @@ func (f *evalOptions) reportCrossValidation(cmd *cli.Command, std cli.IO) error 
 		return err
 	}
 
-	dir := filepath.Dir(f.adapter)
+	dir := runDirOf(f.adapter)
 	evaluations, err := outputs.ReadEvaluations(dir)
 	if err != nil {
 		return err

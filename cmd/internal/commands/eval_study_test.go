@@ -128,3 +128,16 @@ func TestCrossValidatedRunAccountsForItsErrors(t *testing.T) {
 	assert.Less(t, got.Intervals["accuracy"][0], got.Accuracy)
 	assert.True(t, got.ChoseState)
 }
+
+func TestEveryNameOfTheChosenStateIsMarked(t *testing.T) {
+	out := filepath.Join(t.TempDir(), "run")
+	cmdtest.MustRun(t, nil, append(strings.Fields("train --steps 2 --eval-every 1 --batch-size 1 --prompt-length 2 "+
+		"--threads 1 --head lm --text-column text --label-column label"),
+		"--out", out, "--data", writeStudy(t)+"/train.csv", "--model", modeltest.Dir(t))...)
+
+	isMarked := map[string]bool{"": true, "/adapter": true, "/adapter/": true, "/final.safetensors": false}
+	for name, want := range isMarked {
+		scores := cmdtest.MustRun(t, nil, "eval", out+name)
+		assert.Equal(t, want, strings.Contains(scores, `"chose_state":true`), name)
+	}
+}

@@ -134,7 +134,7 @@ func readTrainingRecord(path string) (trainingRecord, error) {
 
 	metadata := saved.Metadata
 	tasks, _, err := dataset.DescribedTasks(metadata)
-	itsRun, _ := run.Open(filepath.Dir(path)) // An adapter need not be in a run's directory.
+	itsRun, _ := run.Open(runDirOf(path)) // An adapter need not be in a run's directory.
 	return trainingRecord{
 		run:        itsRun,
 		tasks:      tasks,
@@ -142,6 +142,9 @@ func readTrainingRecord(path string) (trainingRecord, error) {
 		hasLengths: metadata["max_source_length"] != "" && metadata["max_target_length"] != "",
 	}, err
 }
+
+// runDirOf returns the directory that holds an adapter. A shell completes "RUN/adapter" with a slash.
+func runDirOf(path string) string { return filepath.Dir(filepath.Clean(path)) }
 
 // warnOfOtherSources warns about each task that, with the prefix, has another source than the
 // recorded task of its name. The task config of training does, if --source-prefix completed it.
