@@ -231,8 +231,8 @@ func TestGPUDoctorRejectsAGradientOfZeros(t *testing.T) {
 	for _, check := range v.Checks {
 		passed[check.Subject] = check.Passed
 	}
-	assert.Equal(t, map[string]bool{"ops": true, "repetition": false, "loss": true, "gradient": false, "decoding": true},
-		passed)
+	want := map[string]bool{"ops": true, "repetition": false, "loss": true, "gradient": false, "decoding": true}
+	assert.Equal(t, want, passed)
 }
 
 // If cuBLASLt's backward matmuls return zeros, the gradients must still match the CPU's.

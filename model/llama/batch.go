@@ -79,4 +79,3 @@ func (m *network) keys(b *batch, layer int, own engine.Tensor) engine.Tensor {
 	m.Engine.ScatterRows(keys, own, b.ownIndex)
 	return keys
 }
-
