@@ -33,6 +33,10 @@ func TestByzantineWorkers(t *testing.T) {
 					Evaluate:     true,
 					Byzantine:    kind,
 				}
+				if seed%3 == 2 { // The steps between two commits are then not hashed.
+					plan.Large = true
+					plan.CommitEvery = 3
+				}
 
 				rep := runPlan(t, plan, Options{References: refs})
 				slowest = max(slowest, rep.Took)
