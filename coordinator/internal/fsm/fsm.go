@@ -173,8 +173,7 @@ func (m *Machine) StateDigest() ids.Digest { return m.stateDigest }
 // the same batches in the same order and held the same state after each. The chain starts with the
 // spec, which includes the model's path, so identical runs differ if their models' paths do.
 //
-// For a state in a blob, the loss and the gradient norm stand in for its digest. A snapshot of dpt 0.12 has a
-// chain over the digests, so the histories of such a job's replicas may differ after an upgrade.
+// In an entry with sparse digests, the loss and the gradient norm stand in for each state.
 func (m *Machine) History() ids.Digest { return m.history }
 
 // Generation returns the current generation and its members in rank order.

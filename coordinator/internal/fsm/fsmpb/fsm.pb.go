@@ -624,7 +624,7 @@ type StepCommitted struct {
 	Generation      uint64                 `protobuf:"varint,1,opt,name=generation,proto3" json:"generation,omitempty"`
 	Step            int64                  `protobuf:"varint,2,opt,name=step,proto3" json:"step,omitempty"`                                 // Starts at 1.
 	BatchDigest     []byte                 `protobuf:"bytes,3,opt,name=batch_digest,json=batchDigest,proto3" json:"batch_digest,omitempty"` // SHA-256 over the global batch
-	StateDigest     []byte                 `protobuf:"bytes,4,opt,name=state_digest,json=stateDigest,proto3" json:"state_digest,omitempty"` // BLAKE3 of the state after the step. Within earlier, zeros for a blob.
+	StateDigest     []byte                 `protobuf:"bytes,4,opt,name=state_digest,json=stateDigest,proto3" json:"state_digest,omitempty"` // BLAKE3 of the state after the step. Zeros if it was not hashed.
 	State           []byte                 `protobuf:"bytes,5,opt,name=state,proto3" json:"state,omitempty"`                                // Empty if it is a blob, and within earlier.
 	LossSum         float64                `protobuf:"fixed64,6,opt,name=loss_sum,json=lossSum,proto3" json:"loss_sum,omitempty"`           // Summed over the target tokens of the global batch.
 	Tokens          int64                  `protobuf:"varint,7,opt,name=tokens,proto3" json:"tokens,omitempty"`                             // The number of target tokens in the global batch.
@@ -640,6 +640,7 @@ type StepCommitted struct {
 	AllReduceBytes  int64                  `protobuf:"varint,17,opt,name=all_reduce_bytes,json=allReduceBytes,proto3" json:"all_reduce_bytes,omitempty"`     // What all workers together sent to each other.
 	UploadBytes     int64                  `protobuf:"varint,18,opt,name=upload_bytes,json=uploadBytes,proto3" json:"upload_bytes,omitempty"`                // The size of the state if a worker uploaded it, and otherwise 0.
 	TokensPerSecond float64                `protobuf:"fixed64,19,opt,name=tokens_per_second,json=tokensPerSecond,proto3" json:"tokens_per_second,omitempty"` // The recent speed, in source and target tokens.
+	SparseDigests   bool                   `protobuf:"varint,20,opt,name=sparse_digests,json=sparseDigests,proto3" json:"sparse_digests,omitempty"`          // The job hashes its state only for a commit. Unset within earlier.
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -805,6 +806,13 @@ func (x *StepCommitted) GetTokensPerSecond() float64 {
 		return x.TokensPerSecond
 	}
 	return 0
+}
+
+func (x *StepCommitted) GetSparseDigests() bool {
+	if x != nil {
+		return x.SparseDigests
+	}
+	return false
 }
 
 // StateOffered asks the replicas to download a step's trainer state as a blob. The leader commits
@@ -1845,7 +1853,7 @@ const file_fsm_proto_rawDesc = "" +
 	"\vresume_step\x18\x03 \x01(\x03R\n" +
 	"resumeStep\x12\x1a\n" +
 	"\bnumerics\x18\x04 \x01(\tR\bnumerics\x12\x14\n" +
-	"\x05mixed\x18\x05 \x01(\bR\x05mixed\"\x8f\x05\n" +
+	"\x05mixed\x18\x05 \x01(\bR\x05mixed\"\xb6\x05\n" +
 	"\rStepCommitted\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -1871,7 +1879,8 @@ const file_fsm_proto_rawDesc = "" +
 	"\fbatch_tokens\x18\x10 \x01(\x03R\vbatchTokens\x12(\n" +
 	"\x10all_reduce_bytes\x18\x11 \x01(\x03R\x0eallReduceBytes\x12!\n" +
 	"\fupload_bytes\x18\x12 \x01(\x03R\vuploadBytes\x12*\n" +
-	"\x11tokens_per_second\x18\x13 \x01(\x01R\x0ftokensPerSecond\"n\n" +
+	"\x11tokens_per_second\x18\x13 \x01(\x01R\x0ftokensPerSecond\x12%\n" +
+	"\x0esparse_digests\x18\x14 \x01(\bR\rsparseDigests\"n\n" +
 	"\fStateOffered\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
