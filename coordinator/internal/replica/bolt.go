@@ -27,7 +27,7 @@ const lockTimeout = time.Second
 func openBolt(path string) (LogStore, error) {
 	options := &bbolt.Options{Timeout: lockTimeout, NoFreelistSync: true, FreelistType: bbolt.FreelistMapType}
 	if err := emptyIfHalfCreated(path); err != nil {
-		return nil, fmt.Errorf("raft log: %w", err)
+		return nil, openError(path, err)
 	}
 	if err := checkBolt(path, options); err != nil {
 		return nil, err
@@ -55,19 +55,21 @@ const (
 
 // emptyIfHalfCreated empties a file whose creation has failed, as on a full disk, so that bbolt creates it
 // again. Such a file has never held data, because the first transaction replaces the first header.
-func emptyIfHalfCreated(path string) error {
-	lock := flock.New(path, flock.SetFlag(os.O_RDWR))
-	defer lock.Close()
-	if locked, _ := lock.TryLock(); !locked {
-		return nil // It is missing, or another process may be creating it. Opening it reports any error.
+func emptyIfHalfCreated(path string) (err error) {
+	isPartial := func(size int64) bool {
+		return size >= pageHeader+headerBody+8 && size < int64(initialPages*os.Getpagesize())
+	}
+	if info, _ := os.Stat(path); info == nil || !isPartial(info.Size()) {
+		return nil // Opening the file reports any error.
 	}
 
-	info, err := os.Stat(path)
-	if err != nil || info.Size() >= int64(initialPages*os.Getpagesize()) {
-		return err
+	lock := flock.New(path, flock.SetFlag(os.O_RDWR))
+	defer func() { err = errors.Join(err, lock.Close()) }()
+	if locked, err := lock.TryLock(); !locked {
+		return err // If that is nil, another process is creating the file.
 	}
 	data, err := os.ReadFile(path)
-	if err != nil || len(data) < pageHeader+headerBody+8 {
+	if err != nil || !isPartial(int64(len(data))) {
 		return err
 	}
 
