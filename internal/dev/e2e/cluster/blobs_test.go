@@ -15,6 +15,7 @@ import (
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/testutil"
 )
 
@@ -22,6 +23,14 @@ import (
 
 // statesAsBlobs makes every trainer state a blob.
 func statesAsBlobs(cfg *coordinator.Config) { cfg.Storage.Inline = 1 }
+
+// historyWithBlobs returns the history of an undisturbed run, which depends on how its states are stored.
+func historyWithBlobs(t *testing.T, s job.Settings) string {
+	c := startCoordinatorWith(t, s, 1, t.TempDir(), "", statesAsBlobs)
+	c.startWorker("alone", nil)
+	c.finish()
+	return readJob(t, c.out).HistoryDigest
+}
 
 // blobsOf returns the names of the files among the blobs in a job's data directory.
 func blobsOf(t *testing.T, out string) (names []string) {
@@ -47,6 +56,7 @@ func TestLargeStatesPreserveResult(t *testing.T) {
 	s.EvalEvery = 4
 	s.LR = 1
 	prompt, job := reference(t, s)
+	job.HistoryDigest = historyWithBlobs(t, s)
 	out := t.TempDir()
 	c := startCoordinatorWith(t, s, 2, out, "", statesAsBlobs)
 	hold := holdStep(job.Step)
@@ -125,6 +135,7 @@ func TestLargeStatesSurviveLeaders(t *testing.T) {
 	testutil.Extended(t)
 	s := longJob()
 	prompt, job := longReference(t)
+	job.HistoryDigest = historyWithBlobs(t, s)
 	c := newReplicaSet(t, s, "a", "b", "c")
 	c.change = statesAsBlobs
 	c.startHeldWorkers(3, job.Step)
