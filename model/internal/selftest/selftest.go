@@ -138,10 +138,10 @@ func withPrefix(w adapter.Weights, base adapter.Base) adapter.Weights {
 	return adapter.Weights{Prefix: prefix, Head: w.Head}
 }
 
-// withLoRA adds a random LoRA of all linear layers to w.
-func withLoRA(w adapter.Weights, base adapter.Base) (adapter.Weights, error) {
+// withLoRA adds a random LoRA of the target modules to w.
+func withLoRA(w adapter.Weights, base adapter.Base, target string) (adapter.Weights, error) {
 	const rank, alpha = 8, 8
-	lora, err := base.LoRA(rank, alpha, []string{adapter.AllLinear}, base.Generates)
+	lora, err := base.LoRA(rank, alpha, []string{target}, base.Generates)
 	if err != nil {
 		return w, err
 	}
@@ -152,7 +152,7 @@ func withLoRA(w adapter.Weights, base adapter.Base) (adapter.Weights, error) {
 // withHead adds a random head and LoRA to w.
 func withHead(w adapter.Weights, base adapter.Base) (adapter.Weights, error) {
 	w.Head = &adapter.Head{Weight: nn.RandomTensor(1, "head", []int{2, base.Features}, 0, 0.02), Bias: []float32{0, 0}}
-	return withLoRA(w, base)
+	return withLoRA(w, base, adapter.AllLinear)
 }
 
 // trainTwice computes two micro-batches, which is the least for which an engine computes them together.
@@ -222,7 +222,12 @@ func compute(e *recorder, arch nn.Architecture, w nn.Weights) (err error) {
 		}
 	}
 
-	tuned, err = withLoRA(adapter.Weights{Head: tuned.Head}, cfg.Base)
+	// The terms of the queries' and keys' gradients cancel, which amplifies the rounding errors of a few tokens.
+	target := adapter.AllLinear
+	if cfg.Generates {
+		target = cfg.Attention[0].Value
+	}
+	tuned, err = withLoRA(adapter.Weights{Head: tuned.Head}, cfg.Base, target)
 	if err != nil {
 		return err
 	}

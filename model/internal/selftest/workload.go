@@ -72,7 +72,7 @@ func NewWorkload(arch nn.Architecture, weights nn.Weights, text []int32) (*Workl
 		}
 	}
 	w.perLayer = withPrefix(w.input, info.Base)
-	w.lora, err = withLoRA(adapter.Weights{Head: w.input.Head}, info.Base)
+	w.lora, err = withLoRA(adapter.Weights{Head: w.input.Head}, info.Base, adapter.AllLinear)
 	if err != nil {
 		return nil, err
 	}

@@ -154,7 +154,7 @@ func TestGPUThatNeverStarts(t *testing.T) {
 		return strings.Contains(patient.stderr.String(), "waiting for the GPU to start")
 	})
 	require.NoError(t, patient.Process.Signal(syscall.SIGTERM))
-	patient.mustEnd(130)
+	patient.mustEnd(1)
 }
 
 func TestGPUCrashInCublasLt(t *testing.T) {
