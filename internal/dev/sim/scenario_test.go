@@ -98,6 +98,7 @@ func TestScenarios(t *testing.T) {
 // election. Of three replicas another one is then away, so that the job needs this one.
 func TestFailingFirstWrites(t *testing.T) {
 	testutil.Extended(t)
+	const firstEntry = 3 // This write follows those of the identity and the term.
 	for write := 1; write <= firstWrites; write++ {
 		alone := ReferencePlan(false)
 		alone.FailingWrite = map[string]int{"c1": write}
@@ -109,6 +110,9 @@ func TestFailingFirstWrites(t *testing.T) {
 			three.FailingWrite = map[string]int{host: write}
 			three.Faults = []Fault{{At: 2 * time.Second, For: time.Minute, Kind: Crash, Host: "c3"}}
 			rep := mustPass(t, three)
+			if write <= firstEntry {
+				continue // Without a log it is a new member, which only the other two together can admit.
+			}
 			assert.LessOrEqualf(t, rep.Took, time.Minute,
 				"write %d of %s fails: the job waits for c3, want it to end without", write, host)
 		}
