@@ -10,7 +10,7 @@ import (
 	"github.com/dptune/dpt/model/engine/internal/check"
 )
 
-// This file implements engine.Fuser. Each op has the bits of its decomposition.
+// This file implements engine.Fuser. Each op is bitwise identical to its decomposition.
 
 // NormBackwardOperand implements engine.Fuser. It saves the pass in which a matmul would round dx.
 func (e *Engine) NormBackwardOperand(ws engine.Workspace, dx, dy, x, r engine.Tensor, g engine.NormWeight) (

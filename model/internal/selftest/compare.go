@@ -68,7 +68,7 @@ func Compare(device, reference *Traced, w *Workload, bounds Bounds) ([]Check, er
 		checks = append(checks, checkDecoding(got, want, bounds.Logits))
 	}
 	if e, ok := device.tracer.Trainer.(Summer); ok {
-		check := Check{Subject: "sum", Detail: "the sum of the gradients has the CPU's bits", Passed: true}
+		check := Check{Subject: "sum", Detail: "the sum is bitwise identical to the CPU's", Passed: true}
 		if err := CheckSum(e, w.dim); err != nil {
 			check = Check{Subject: "sum", Detail: err.Error()}
 		}

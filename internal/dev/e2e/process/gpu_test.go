@@ -44,7 +44,7 @@ func TestGPUJob(t *testing.T) {
 	assert.Equal(t, prompts[1], prompts[0], "the prompt of two GPUs differs from that of one")
 }
 
-// The kernels of that release differ from today's, but the emulator computes the same bits with both.
+// The kernels of that release differ from today's, but their results on the emulator are bitwise identical.
 func TestGPUResumesAnInterruptedRunOfAnEarlierRelease(t *testing.T) {
 	emulated.Use(t, noCublasLt)
 	archive, err := zip.OpenReader("../../../../cmd/internal/commands/testdata/release-0.12.zip")
