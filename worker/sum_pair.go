@@ -12,7 +12,8 @@ import (
 // touches the accumulator but for its totals.
 type pairSum struct {
 	*exactSum
-	pair fixed.Pair
+	pair     fixed.Pair
+	releases []func() // These wait until the sum ends.
 }
 
 func (s *pairSum) add(c *contribution) error {
@@ -23,6 +24,10 @@ func (s *pairSum) add(c *contribution) error {
 		s.totals().Reset()
 	}
 	return s.addTotals(c)
+}
+
+func (s *pairSum) release(c *contribution, pool *gradientPool) {
+	s.releases = append(s.releases, func() { pool.put(c) })
 }
 
 func (s *pairSum) reduce(ctx context.Context, group *allreduce.Group) error {
@@ -57,4 +62,11 @@ func (s *pairSum) mean(grad []float32) (loss float64, tokens int64, err error) {
 		s.pair.Quotients(grad, float64(tokens))
 	}
 	return loss, tokens, err
+}
+
+func (s *pairSum) wait() {
+	for _, release := range s.releases {
+		release()
+	}
+	s.releases = nil
 }
