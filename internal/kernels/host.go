@@ -37,6 +37,11 @@ type Loops interface {
 	// DotColumns sets dots[j] to the inner product of x and columns[j*stride:], modulo 2^64.
 	DotColumns(dots []int64, columns []int32, stride int, x []int32)
 
+	// Orthogonalize rotates pairs of rows, until their first n elements are mutually orthogonal. That is the
+	// one-sided Jacobi method (Hestenes). stack holds row-major matrices [rows,cols], and several take little
+	// longer than one.
+	Orthogonalize(stack []float64, rows, cols, n int)
+
 	// Transpose implements the function [Transpose].
 	Transpose(dst, src []float32, rows, cols int)
 }

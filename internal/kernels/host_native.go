@@ -45,6 +45,11 @@ package kernels
 //	t->dot_columns(dots, columns, stride, x, rows, cols);
 // }
 //
+// static void call_orthogonalize(const dpt_kernels *t, double *stack, long count, long rows, long cols, long n,
+//		double *scratch) {
+//	t->orthogonalize(stack, count, rows, cols, n, scratch);
+// }
+//
 // static void call_transpose(const dpt_kernels *t, float *dst, const float *src, long rows, long cols) {
 //	t->transpose_floats(dst, src, rows, cols);
 // }
@@ -124,6 +129,15 @@ func (t native) DotColumns(dots []int64, columns []int32, stride int, x []int32)
 	columns = columns[:max(0, (cols-1)*stride+rows)]
 	C.call_dot_columns(t.table, dataOf[C.int64_t](dots), ints(columns), C.long(stride), ints(x),
 		C.long(rows), C.long(cols))
+}
+
+func (t native) Orthogonalize(stack []float64, rows, cols, n int) {
+	if n > cols {
+		panic("kernels: Orthogonalize: more elements than columns")
+	}
+	scratch := make([]float64, C.DPT_JACOBI_LANES*rows*cols)
+	C.call_orthogonalize(t.table, dataOf[C.double](stack), C.long(len(stack)/(rows*cols)), C.long(rows),
+		C.long(cols), C.long(n), dataOf[C.double](scratch))
 }
 
 func (t native) Transpose(dst, src []float32, rows, cols int) {

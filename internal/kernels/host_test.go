@@ -112,6 +112,14 @@ var loopCases = map[string]func(l kernels.Loops, in inputs, n int) []any{
 		l.DotColumns(dots, generate(5*(n+3), in.integer), n+3, generate(n, in.integer))
 		return []any{dots}
 	},
+	"Orthogonalize": func(l kernels.Loops, in inputs, n int) []any {
+		// Zeros of both signs make some pairs orthogonal from the start.
+		sparse := func() float64 { return in.NormFloat64() * float64(in.IntN(3)) }
+		rows, cols := 1+n%7, 2+n%5
+		stack := generate(n%11*rows*cols, sparse)
+		l.Orthogonalize(stack, rows, cols, cols-n%2)
+		return []any{stack}
+	},
 	"Transpose": func(l kernels.Loops, in inputs, n int) []any {
 		rows, cols := n%37, n%19
 		dst := make([]float32, rows*cols+1) // The last element must remain zero.

@@ -2,7 +2,6 @@ package linalg
 
 import (
 	"math"
-	"slices"
 
 	"github.com/dptune/dpt/internal/kernels"
 )
@@ -39,35 +38,45 @@ func Transposed(a []float64, cols int) []float64 {
 	return t
 }
 
-// Polar sets dst to the orthogonal polar factor of a row-major matrix G, one of whose sides should
-// be short. For a wide G, that is (G·Gᵀ + εI)^(-1/2)·G, where ε is floor times the squared
-// Frobenius norm of G. A zero matrix gives a zero result.
-func Polar(dst, g []float64, rows, cols int, floor float64) {
-	k := min(rows, cols)
-	gram := Gram(g, rows, cols)
-	trace := Trace(gram, k)
-	if trace == 0 {
-		clear(dst)
-		return
-	}
-
-	for i := range gram {
-		gram[i] /= trace // The squares of the raw elements could underflow.
-	}
-
-	// The singular vectors of a symmetric positive semidefinite matrix are its eigenvectors.
-	vectors, values, _ := decompose(slices.Collect(slices.Chunk(gram, k)))
-	root := make([]float64, k*k)
-	for l, v := range vectors {
-		scale := 1 / math.Sqrt(float64(trace*(values[l]+floor)))
-		for i := range k {
-			AddScaled(root[i*k:][:k], v, float64(scale*v[i]))
+// InverseRoots returns (G + εI)^(-1/2) for each row-major k×k Gram matrix G, where ε is floor times its trace.
+// The result for a zero matrix is nil. It overwrites the matrices.
+func InverseRoots(grams [][]float64, k int, floor float64) [][]float64 {
+	traces := make([]float64, len(grams))
+	for i, gram := range grams {
+		traces[i] = Trace(gram, k)
+		if traces[i] == 0 {
+			continue
+		}
+		for j := range gram {
+			gram[j] /= traces[i] // The squares of the raw elements could underflow.
 		}
 	}
 
-	if rows > cols {
-		kernels.MatmulFloat64(dst, kernels.RowMajor(g, cols), Transposed(root, k), rows, k, k)
-	} else {
-		kernels.MatmulFloat64(dst, kernels.RowMajor(root, k), g, k, k, cols)
+	// The singular vectors of a symmetric positive semidefinite matrix are its eigenvectors.
+	roots := make([][]float64, len(grams))
+	for i, d := range decompose(grams, k, k) {
+		if traces[i] == 0 {
+			continue
+		}
+		roots[i] = make([]float64, k*k)
+		for l, v := range d.left {
+			scale := 1 / math.Sqrt(float64(traces[i]*(d.values[l]+floor)))
+			for j := range k {
+				AddScaled(roots[i][j*k:][:k], v, float64(scale*v[j]))
+			}
+		}
+	}
+	return roots
+}
+
+// Polar sets dst to the orthogonal polar factor of a row-major matrix, given the inverse root of its [Gram].
+func Polar(dst, g, root []float64, rows, cols int) {
+	switch {
+	case root == nil:
+		clear(dst)
+	case rows > cols:
+		kernels.MatmulFloat64(dst, kernels.RowMajor(g, cols), Transposed(root, cols), rows, cols, cols)
+	default:
+		kernels.MatmulFloat64(dst, kernels.RowMajor(root, rows), g, rows, rows, cols)
 	}
 }
