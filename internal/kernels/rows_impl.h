@@ -343,16 +343,20 @@ static void rows(const dpt_rows *args, long from, long to) {
 	each_row(&a, from, to);
 }
 
-// embed_backward accumulates in float32 for every dtype of dprompt.
+// embed_backward accumulates in float32 for every dtype of dprompt. A float32 one needs no copy, which for a
+// whole embedding table would take far longer than the sums.
 static void embed_backward(const dpt_embed_backward *a, long from, long to, void *scratch) {
 	float *sum = scratch;
 	long n = to - from;
-	for (long c = 0; c < a->prompt_rows; c++) copy((row){sum + c * 64, DPT_F32}, at(&a->dprompt, c, from), n);
+	bool in_place = a->dprompt.dt == DPT_F32;
+	long copied = in_place ? 0 : a->prompt_rows;
+	for (long c = 0; c < copied; c++) copy((row){sum + c * 64, DPT_F32}, at(&a->dprompt, c, from), n);
 	for (long i = 0; i < a->n; i++) {
 		if (a->ids[i] >= 0) continue;
-		float *s = sum + (long)~a->ids[i] * 64;
+		long c = ~a->ids[i];
+		float *s = in_place ? at(&a->dprompt, c, from).p : sum + c * 64;
 		row x = at(&a->dx, i, from);
 		EACH(n) storef(s, j, m, loadf(s, j, m) + load(x, j, m));
 	}
-	for (long c = 0; c < a->prompt_rows; c++) copy(at(&a->dprompt, c, from), (row){sum + c * 64, DPT_F32}, n);
+	for (long c = 0; c < copied; c++) copy(at(&a->dprompt, c, from), (row){sum + c * 64, DPT_F32}, n);
 }
