@@ -47,7 +47,7 @@ func CheckSum(e Summer, dim int) error {
 			largest = max(largest, inPart)
 		}
 
-		want, wantLargest := sumOnHost(program, bits, slices.Collect(slices.Chunk(gradients, length*dim)))
+		want, wantLargest := program.Sum(slices.Collect(slices.Chunk(gradients, length*dim)), bits)
 		if !slices.Equal(got, want) {
 			return fmt.Errorf("the result of AddToSum differs from the CPU's in a sum of %d elements", program.Size)
 		}
@@ -56,19 +56,4 @@ func CheckSum(e Summer, dim int) error {
 		}
 	}
 	return nil
-}
-
-func sumOnHost(program *products.Program, bits []uint8, gradients [][]float32) (words []uint64, largest float32) {
-	words = make([]uint64, 2*program.Size)
-	for _, gradient := range gradients {
-		term := program.Run(gradient)
-		for i, block := range slices.Collect(slices.Chunk(term, kernels.RoundingBlock)) {
-			if bits != nil {
-				kernels.RoundBlock(block, bits[i])
-			}
-		}
-		inTerm, _ := kernels.Host.AddFixed(words, term) // The terms are too small to overflow.
-		largest = max(largest, inTerm)
-	}
-	return words, largest
 }

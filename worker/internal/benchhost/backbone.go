@@ -10,8 +10,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dptune/dpt/internal/products"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/nn"
 	"github.com/dptune/dpt/worker"
 )
 
@@ -63,13 +65,62 @@ func (b *delayedBackbone) LossGrads(w adapter.Weights, microBatches [][]model.Pa
 	return b.StagedLossGrads(w, microBatches, func([]model.Result, [][]float32) {})
 }
 
-// StagedLossGrads returns dense Gaussian gradients that depend on the examples, so that a lost or
-// repeated micro-batch changes the final state.
 func (b *delayedBackbone) StagedLossGrads(
 	w adapter.Weights, microBatches [][]model.Pair, afterDecoder model.StageFunc,
 ) ([]model.Result, [][]float32, error) {
 	began := time.Now()
-	done := began.Add(b.opts.pass)
+	results, grads, delay := b.invent(w, microBatches)
+	b.sleep(began, delay, func() { afterDecoder(results, grads) })
+	return results, grads, nil
+}
+
+// CanSum is true for the prompts of a worker that imitates a GPU.
+func (b *delayedBackbone) CanSum(w adapter.Weights) bool { return b.opts.sum && w.LoRA == nil }
+
+// SumLossGrads sums the gradients of StagedLossGrads during its delay.
+func (b *delayedBackbone) SumLossGrads(
+	w adapter.Weights, microBatches [][]model.Pair, s nn.Sum, early func([]model.Result, float32),
+) ([]model.Result, float32, error) {
+	began := time.Now()
+	results, grads, delay := b.invent(w, microBatches)
+
+	prompts, dim := 1, b.base.Dim
+	if w.Prefix != nil {
+		prompts = len(w.Prefix.Layers)
+	}
+	length := gradientSize(w) / prompts / dim
+	var inputs []products.Matrix
+	for i := range prompts {
+		inputs = append(inputs, products.Input(i*length*dim, length, dim, dim))
+	}
+	program := new(products.Program)
+	program.SetOutput(s.Terms(program, inputs))
+	words, largest := program.Sum(grads, s.Bits)
+	copy(s.Words, words)
+
+	b.sleep(began, delay, func() {
+		if early != nil {
+			early(results, largest)
+		}
+	})
+	return results, largest, nil
+}
+
+// sleep waits until the end of a pass, and calls afterDecoder on the way.
+func (b *delayedBackbone) sleep(began time.Time, delay time.Duration, afterDecoder func()) {
+	done := began.Add(delay)
+	encoderBackward := time.Duration(b.opts.share * float64(delay))
+	time.Sleep(time.Until(done) - encoderBackward)
+	afterDecoder()
+	time.Sleep(time.Until(done))
+}
+
+// invent returns dense Gaussian gradients that depend on the examples, so that a lost or repeated
+// micro-batch changes the final state. It also returns the duration of their pass.
+func (b *delayedBackbone) invent(w adapter.Weights, microBatches [][]model.Pair) (
+	[]model.Result, [][]float32, time.Duration,
+) {
+	delay := b.opts.pass
 	size := gradientSize(w)
 	if len(b.noise) != 2*size {
 		b.noise = gaussian(2 * size)
@@ -78,10 +129,10 @@ func (b *delayedBackbone) StagedLossGrads(
 	results := make([]model.Result, len(microBatches))
 	grads := make([][]float32, len(microBatches))
 	for i, pairs := range microBatches {
-		done = done.Add(b.opts.micro)
+		delay += b.opts.micro
 		offset := 0
 		for _, pair := range pairs {
-			done = done.Add(time.Duration(b.tokens(w, pair)) * b.opts.token)
+			delay += time.Duration(b.tokens(w, pair)) * b.opts.token
 			results[i].Tokens += len(pair.Target)
 			for _, token := range pair.Source {
 				offset = (31*offset + int(token)) % size
@@ -91,12 +142,7 @@ func (b *delayedBackbone) StagedLossGrads(
 		grads[i] = slices.Clone(b.noise[offset : offset+size])
 		spread(grads[i][:w.Prefix.Size()], b.base.Dim, offset, b.opts.spread)
 	}
-
-	encoderBackward := time.Duration(b.opts.share * float64(done.Sub(began)))
-	time.Sleep(time.Until(done) - encoderBackward)
-	afterDecoder(results, grads)
-	time.Sleep(time.Until(done))
-	return results, grads, nil
+	return results, grads, delay
 }
 
 // Evaluate returns losses that depend on the example and the prompt, and the target if the loss is

@@ -26,6 +26,7 @@ type workerOptions struct {
 	pass, token, micro  time.Duration
 	evalPass, evalToken time.Duration
 	share, spread       float64
+	sum                 bool
 }
 
 func (o *workerOptions) addFlags(f *flag.FlagSet) {
@@ -45,6 +46,7 @@ func (o *workerOptions) addFlags(f *flag.FlagSet) {
 	f.DurationVar(&o.evalToken, "eval-token", 0, "set the duration that each token adds to that pass")
 	f.Float64Var(&o.share, "share", 0, "set the share of a pass that follows the decoder's backward pass")
 	f.Float64Var(&o.spread, "spread", 0, "set the deviation of the logarithm of a prompt vector's gradient")
+	f.BoolVar(&o.sum, "sum", false, "sum the gradients of prompts within the pass, as a GPU does")
 }
 
 // runWorker runs a worker with mutual TLS and a delayedBackbone.

@@ -286,8 +286,10 @@ def measure_scaling(args, method, network, workers, system):
             steps = STEPS
             # The job is longer than the measurement, so that its last commit is not measured.
             cluster.start_replicas([*rte_job(args, method), f"--steps={STEPS + 1}", f"--nodes={len(members)}",
-                                    f"--allreduce={system}"])
+                                    f"--allreduce={system.removesuffix('-sum')}"])
             shape = PER_LAYER_SHAPE if method in PER_LAYER_METHODS else []
+            if system.endswith("-sum"):
+                shape = [*shape, "-sum"]
             for rank in range(len(members)):
                 cluster.start_worker(rank, model_dir(MODEL), calibration["pass_ms"], calibration["token_ms"],
                                      calibration["micro_ms"], shape)
@@ -413,7 +415,7 @@ BENCHMARKS = {
     "join": (measure_join, "COORDINATOR_MBIT"),
     "shape": (measure_shape, "MODEL"),
     "scaling": (measure_scaling, f"headline, or dpt|per-layer|slow-link|lora:{'|'.join(NETWORKS)}:WORKERS:"
-                                 "auto|ring|direct|ddp|ddp-fp16|ddp-powersgd"),
+                                 "auto|auto-sum|ring|direct|ddp|ddp-fp16|ddp-powersgd"),
     "real": (measure_real, "dpt|per-layer|lora:WORKERS"),
 }
 
