@@ -55,6 +55,10 @@ func repairPlan(seed uint64) Plan {
 		p.Faults = append(p.Faults, f)
 	}
 
+	// Overlapping outages can leave no majority until the last repair, and no process may give up before then.
+	// The monitor still limits the wait whenever a majority runs.
+	p.WaitTimeout = max(p.WaitTimeout, p.end()+20*time.Second)
+
 	slices.SortStableFunc(p.Faults, func(a, b Fault) int { return cmp.Compare(a.At, b.At) })
 	return p
 }
