@@ -245,3 +245,26 @@ func TestHalfCreatedLogIsCreatedAgain(t *testing.T) {
 		require.NoError(t, fixture.OpenLeader(t, dir).Close())
 	}
 }
+
+// The release that wrote the directory must refuse it afterward, because it would misread the new entries.
+func TestEarlierFormatsOpenAndAreRaised(t *testing.T) {
+	for _, earlier := range []string{"6", "7"} {
+		for _, recovers := range []bool{false, true} {
+			dir := dirWithTenSteps(t, false)
+			path := filepath.Join(dir, "format")
+			testutil.WriteFile(t, path, []byte(earlier+"\n"))
+
+			if recovers {
+				accept := func(*fsm.Machine) error { return nil }
+				r, err := replica.Recover(dir, replica.Storage{}, accept, slog.New(slog.DiscardHandler))
+				require.NoError(t, err)
+				assert.Equal(t, ids.Step(10), r.Step)
+			} else {
+				n := fixture.OpenLeader(t, dir)
+				assert.Equal(t, ids.Step(10), n.Status().Step)
+				require.NoError(t, n.Close())
+			}
+			assert.Equal(t, "8\n", string(testutil.ReadFile(t, path)))
+		}
+	}
+}
