@@ -280,10 +280,14 @@ func TestUpgradeResumesReplicas(t *testing.T) {
 
 // The new disk must get the run's recorded settings, and not those of a new job.
 func TestUpgradedReplicaLosesItsDisk(t *testing.T) {
-	enterArchive(t, "testdata/release-0.11.zip")
-	require.NoError(t, os.RemoveAll("replicas/c"))
-	resumeReplicas(t, true)
-	assert.Equal(t, readRun(t, "replicas/a").Settings, readRun(t, "replicas/c").Settings)
+	for _, release := range []string{"0.11", "0.12"} {
+		t.Run(release, func(t *testing.T) {
+			enterArchive(t, "testdata/release-"+release+".zip")
+			require.NoError(t, os.RemoveAll("replicas/c"))
+			resumeReplicas(t, true)
+			assert.Equal(t, readRun(t, "replicas/a").Settings, readRun(t, "replicas/c").Settings)
+		})
+	}
 }
 
 func resumeReplicas(t *testing.T, repeats bool) {

@@ -327,6 +327,33 @@ func TestRestartedReplicaServesTheFinishedJob(t *testing.T) {
 	assert.Equal(t, "finished", watched.Status)
 }
 
+// A replica that was away for thousands of steps has such a gap.
+func TestReplicaFillsAGapInItsMetrics(t *testing.T) {
+	c := newReplicaSet(t, settings(), "a", "b", "c")
+	c.change = func(cfg *coordinator.Config) { cfg.Stay = true }
+	c.startWorkers(2, nil)
+	c.start("a", "b", "c")
+	for id, m := range c.members {
+		testutil.Eventually(t, "replica "+id+" has finished", func() bool {
+			f, _ := run.Open(m.out)
+			return f != nil && f.Finished
+		})
+	}
+
+	follower := "c"
+	if (*c.members[follower].state.Load())().Leads {
+		follower = "b"
+	}
+	c.kill(follower)
+	path := filepath.Join(c.members[follower].out, "metrics.jsonl")
+	whole := readFile(t, path)
+	_, rest, _ := bytes.Cut(whole, []byte("\n"))
+	testutil.WriteFile(t, path, rest)
+
+	c.start(follower)
+	testutil.Eventually(t, "the gap is filled", func() bool { return bytes.Equal(whole, readFile(t, path)) })
+}
+
 // Replicas extend a job as a single coordinator does.
 func TestReplicasExtendAFinishedJob(t *testing.T) {
 	s := settings()
