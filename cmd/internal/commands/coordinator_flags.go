@@ -139,7 +139,7 @@ func newCoordinatorCommand(cfg *coordinator.Config, o *coordinatorOptions, log *
 	g.Int(&cfg.MinNodes, "min-nodes", "train with at least `N` workers, even if fewer would be faster", cli.AtLeast(1))
 	g.Duration(&cfg.WaitTimeout, "wait-timeout", "give up after this long without enough workers or replicas or "+
 		"without progress in loading, or start if --min-nodes have joined", cli.AtLeast(time.Duration(0))).
-		DefaultText("no limit")
+		DefaultText("no limit, or 10m once most replicas have exited")
 	g.Bool(&o.local, "local", "also start the workers on this machine")
 	o.devices.Bind(g)
 	flags.BindMixedNumerics(g, &cfg.AllowMixedNumerics)

@@ -153,6 +153,7 @@ func TestEndedJobAdmitsAnEmptyReplicaOnlyIfItStays(t *testing.T) {
 		if stays {
 			s.mustHave(1)
 		} else {
+			assert.Contains(t, next.WaitsFor(t.Context()), "their job has ended")
 			assert.Empty(t, next.Cluster())
 		}
 	}

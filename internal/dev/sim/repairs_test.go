@@ -14,6 +14,7 @@ import (
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // These tests place the faults that have made a repair lose steps or stop the job.
@@ -92,6 +93,29 @@ func TestFollowerThatWasKilledAtTheEndFinishesAlone(t *testing.T) {
 		}
 		assert.Contains(t, strings.Join(mustPass(t, plan).Trace, "\n"), "c3.2 has finished")
 	}
+}
+
+// c3 returns after the others have exited, and its log lacks the end of the job.
+func TestFollowerThatMissedTheEndExits(t *testing.T) {
+	plan := slowJob(Fault{At: 5 * time.Second, For: time.Minute, Kind: Crash, Host: "c3"})
+	plan.WaitTimeout = time.Minute // It makes the checker wait for all processes.
+	report := runPlan(t, plan, Options{
+		References:    references(t),
+		Coordinator:   func(cfg *coordinator.Config) { cfg.WaitTimeout = 0 },
+		FinishTimeout: 12 * time.Minute,
+	})
+	require.Empty(t, report.Violations)
+	assert.Regexp(t, "c3.2 gives up: .*most of them have exited", strings.Join(report.Trace, "\n"))
+}
+
+// If every replica exited during an outage of the network, the job would not continue after it.
+func TestReplicasOutlastALongPartition(t *testing.T) {
+	testutil.Extended(t)
+	const outage = 11 * time.Minute
+	report := mustPass(t, slowJob(
+		Fault{At: 5 * time.Second, For: outage, Kind: Partition, Host: "c1"},
+		Fault{At: 5 * time.Second, For: outage, Kind: Partition, Host: "c2"}))
+	assert.Greater(t, report.Took, outage)
 }
 
 func TestLearnerIsNotReady(t *testing.T) {
