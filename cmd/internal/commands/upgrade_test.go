@@ -98,7 +98,7 @@ func TestUpgradeKeepsAnInterruptedRunDespiteOverwrite(t *testing.T) {
 		cmdtest.MustRun(t, nil, repeatTrain(t, "train", "--overwrite")...)
 		assertUndisturbed(t, "train", "train")
 		assert.Equal(t, id, readRun(t, "train").JobID, "the run has started over")
-		assert.Equal(t, "7\n", string(testutil.ReadFile(t, "train/state/format")))
+		assert.Equal(t, "8\n", string(testutil.ReadFile(t, "train/state/format")))
 
 		// This version has now rewritten job.json, which must still have the recorded settings.
 		assert.Contains(t, cmdtest.MustRun(t, nil, repeatTrain(t, "train")...), "had already finished")
@@ -282,6 +282,9 @@ func TestUpgradeResumesReplicas(t *testing.T) {
 func TestUpgradedReplicaLosesItsDisk(t *testing.T) {
 	for _, release := range []string{"0.11", "0.12"} {
 		t.Run(release, func(t *testing.T) {
+			if release != "0.11" { // Its defaults differ more, so it is the stricter case.
+				testutil.Extended(t)
+			}
 			enterArchive(t, "testdata/release-"+release+".zip")
 			require.NoError(t, os.RemoveAll("replicas/c"))
 			resumeReplicas(t, true)
