@@ -98,7 +98,7 @@ func TestUpgradeKeepsAnInterruptedRunDespiteOverwrite(t *testing.T) {
 		cmdtest.MustRun(t, nil, repeatTrain(t, "train", "--overwrite")...)
 		assertUndisturbed(t, "train", "train")
 		assert.Equal(t, id, readRun(t, "train").JobID, "the run has started over")
-		assert.Equal(t, "7\n", string(testutil.ReadFile(t, "train/state/format")))
+		assert.Equal(t, "8\n", string(testutil.ReadFile(t, "train/state/format")))
 
 		// This version has now rewritten job.json, which must still have the recorded settings.
 		assert.Contains(t, cmdtest.MustRun(t, nil, repeatTrain(t, "train")...), "had already finished")
@@ -280,10 +280,17 @@ func TestUpgradeResumesReplicas(t *testing.T) {
 
 // The new disk must get the run's recorded settings, and not those of a new job.
 func TestUpgradedReplicaLosesItsDisk(t *testing.T) {
-	enterArchive(t, "testdata/release-0.11.zip")
-	require.NoError(t, os.RemoveAll("replicas/c"))
-	resumeReplicas(t, true)
-	assert.Equal(t, readRun(t, "replicas/a").Settings, readRun(t, "replicas/c").Settings)
+	for _, release := range []string{"0.11", "0.12"} {
+		t.Run(release, func(t *testing.T) {
+			if release != "0.11" { // Its defaults differ more, so it is the stricter case.
+				testutil.Extended(t)
+			}
+			enterArchive(t, "testdata/release-"+release+".zip")
+			require.NoError(t, os.RemoveAll("replicas/c"))
+			resumeReplicas(t, true)
+			assert.Equal(t, readRun(t, "replicas/a").Settings, readRun(t, "replicas/c").Settings)
+		})
+	}
 }
 
 func resumeReplicas(t *testing.T, repeats bool) {
