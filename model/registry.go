@@ -130,8 +130,8 @@ func CheckNoAdapter(dir string) error {
 			"and no model; pass it as RUN, or to train it further, as --init", dir))
 	}
 	return fault.Permanent(fmt.Errorf("%s has both a model and a PEFT adapter, which Transformers would apply; "+
-		"to apply it, also pass the directory as RUN or --init; if the weights include it, or to use them alone, "+
-		"move adapter_config.json away", dir))
+		"to apply it, also pass the model as RUN or --init; if the weights include it, or to use them alone, "+
+		"pass a copy without adapter_config.json", dir))
 }
 
 // Inspect returns the architecture of a checkpoint, after checking the names and shapes of its

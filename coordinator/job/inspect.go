@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
-	"errors"
 	"fmt"
 	"io/fs"
 	"log/slog"
@@ -100,57 +99,42 @@ type HubError struct{ error }
 
 func (e HubError) Unwrap() error { return e.error }
 
-// InspectModel describes a model without loading its weights. name is a directory, a name on the hub,
-// or empty for the embedded model.
-func InspectModel(ctx context.Context, name string, logger *slog.Logger) (ModelDescription, error) {
-	var arch nn.Architecture
-	var err error
-	switch {
-	case name == "":
-		arch, err = model.ReadArchitectureFS(tiny.FS())
-	case hub.IsName(name):
-		arch, err = hubArchitecture(ctx, name, logger)
-	default:
-		arch, err = localArchitecture(name)
+// FindModelConfig returns the directory with a model's config, and downloads no weights. name is a
+// directory, a name on the hub, or empty for the embedded model, which has no directory.
+func FindModelConfig(ctx context.Context, name string, logger *slog.Logger) (dir string, err error) {
+	if name == "" {
+		return "", nil
+	}
+	if !hub.IsName(name) {
+		if err := wantDirectory(name); err != nil {
+			return "", err
+		}
+		return hub.InCache(name)
 	}
 
+	client, repo, err := hub.Open(hub.Models, name, logger, nil)
 	if err != nil {
-		return ModelDescription{}, err
+		return "", err
+	}
+	dir, err = client.Config(ctx, repo)
+	if err != nil {
+		return "", HubError{fmt.Errorf("read the config of model %s: %w", name, err)}
+	}
+	return dir, nil
+}
+
+// InspectModel describes the model whose directory [FindModelConfig] has returned.
+func InspectModel(dir string) (ModelDescription, error) {
+	files := tiny.FS()
+	if dir != "" {
+		files = fsutil.DirFS(dir)
+	}
+	arch, err := model.ReadArchitectureFS(files)
+	if err != nil {
+		return ModelDescription{}, fmt.Errorf("model %s: %w", hub.NameOf(dir), err)
 	}
 	info := arch.Info()
 	return ModelDescription{Family: familyOf(info), Dim: info.Dim, LoRATargets: info.DefaultTargets}, nil
-}
-
-func hubArchitecture(ctx context.Context, name string, logger *slog.Logger) (nn.Architecture, error) {
-	client, repo, err := hub.Open(hub.Models, name, logger, nil)
-	if err != nil {
-		return nil, err
-	}
-
-	arch, err := client.Architecture(ctx, repo)
-	if _, unsupported := errors.AsType[hub.ConfigError](err); unsupported {
-		return nil, fmt.Errorf("model %s: %w", name, err)
-	}
-	if err != nil {
-		return nil, HubError{fmt.Errorf("read the config of model %s: %w", name, err)}
-	}
-	return arch, nil
-}
-
-func localArchitecture(dir string) (nn.Architecture, error) {
-	if err := wantDirectory(dir); err != nil {
-		return nil, err
-	}
-	dir, err := hub.InCache(dir)
-	if err != nil {
-		return nil, err
-	}
-
-	arch, err := model.ReadArchitectureFS(fsutil.DirFS(dir))
-	if err != nil {
-		return nil, fmt.Errorf("model %s: %w", dir, err)
-	}
-	return arch, nil
 }
 
 func wantDirectory(dir string) error {

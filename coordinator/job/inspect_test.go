@@ -1,7 +1,6 @@
 package job_test
 
 import (
-	"log/slog"
 	"path/filepath"
 	"testing"
 
@@ -13,9 +12,8 @@ import (
 )
 
 func TestInspectModel(t *testing.T) {
-	logger := slog.New(slog.DiscardHandler)
 	for name, want := range map[string]job.Family{"encoders/bert": job.Encoder, "decoders/llama": job.Decoder} {
-		description, err := job.InspectModel(t.Context(), "../../model/parity/testdata/"+name, logger)
+		description, err := job.InspectModel("../../model/parity/testdata/" + name)
 		require.NoError(t, err)
 		assert.Equal(t, want, description.Family)
 		assert.Positive(t, description.Dim)
@@ -24,6 +22,6 @@ func TestInspectModel(t *testing.T) {
 
 	unknown := t.TempDir()
 	testutil.WriteFile(t, filepath.Join(unknown, "config.json"), []byte(`{"model_type": "mamba"}`))
-	_, err := job.InspectModel(t.Context(), unknown, logger)
+	_, err := job.InspectModel(unknown)
 	assert.ErrorContains(t, err, "mamba")
 }

@@ -134,7 +134,8 @@ func Write(path string, file File) error {
 // The file may be untrusted: its sizes are checked before any tensor is read.
 func Read(path string) (File, error) {
 	path = cmp.Or(InRun(path), path)
-	if _, err := os.Stat(filepath.Join(path, FineTunedFile)); err == nil {
+	_, noAdapter := os.Stat(filepath.Join(path, adapterConfig)) // One that was saved beside a model wins.
+	if _, err := os.Stat(filepath.Join(path, FineTunedFile)); err == nil && noAdapter != nil {
 		return readFineTuned(path)
 	} else if fault.IsIO(err) {
 		return File{}, err

@@ -10,9 +10,12 @@ import (
 	"github.com/dptune/dpt/internal/fsutil"
 )
 
-// FineTunedFile holds the metadata of a fully fine-tuned model, in its directory. [Read]
+// FineTunedFile holds the metadata of a fully fine-tuned or merged model, in its directory. [Read]
 // reads such a directory as an adapter without tensors that fits only that model.
 const FineTunedFile = "dpt_metadata.json"
+
+// ConfigFile marks the directory of a PEFT adapter.
+const ConfigFile = adapterConfig
 
 type fineTuned struct {
 	Dim      int               `json:"d_model"`

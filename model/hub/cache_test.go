@@ -47,7 +47,7 @@ func TestLoadRepairsCorruptFiles(t *testing.T) {
 			assert.Equalf(t, i == 0, err == nil, "%s, corrupt %v: got %v offline", name, i > 0, err)
 		}
 		c.Offline = false
-		_, err := c.Architecture(t.Context(), Repo{Kind: Models, Name: "o/n"})
+		_, err := c.Config(t.Context(), Repo{Kind: Models, Name: "o/n"})
 		assert.NoErrorf(t, err, "no architecture with a corrupt %s", name)
 
 		_, err = load()

@@ -16,7 +16,6 @@ import (
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
-	"github.com/dptune/dpt/model/nn"
 )
 
 // Model returns the snapshot directory of a model and its tokenizer, downloading missing files.
@@ -81,50 +80,32 @@ func (c *Client) Model(ctx context.Context, r Repo, newest bool) (dir string, er
 	return dir, c.saveRef(r, commit)
 }
 
-// Architecture returns the architecture of a model. It downloads only configuration files, and none
-// if they are cached. An unsupported model is a [ConfigError].
-func (c *Client) Architecture(ctx context.Context, r Repo) (nn.Architecture, error) {
+// Config returns a snapshot directory with the files that describe a model. It downloads no weights,
+// and nothing if those files are cached.
+func (c *Client) Config(ctx context.Context, r Repo) (dir string, err error) {
 	if commit, known := c.Commit(r); known && missingFrom(c.snapshot(r, commit), false) == nil {
 		if err := c.completeModel(ctx, r, commit); err != nil {
-			return nil, err
+			return "", err
 		}
-		dir := c.snapshot(r, commit)
-		if arch, err := model.ReadArchitecture(dir); err == nil {
-			return arch, nil
+		dir = c.snapshot(r, commit)
+		if _, err := model.ReadArchitecture(dir); err == nil {
+			return dir, nil
 		}
 		// A corrupt cache must not be mistaken for an unsupported model.
-		if _, err := c.Fetch(ctx, r, commit, c.unverified(r, commit, false)); err != nil {
-			return nil, err
-		}
-		return readArchitecture(dir)
+		return c.Fetch(ctx, r, commit, c.unverified(r, commit, false))
 	}
 
 	if c.Offline {
-		return nil, errOffline
+		return "", errOffline
 	}
 
 	commit, files, err := c.Files(ctx, r)
 	if err != nil {
-		return nil, err
+		return "", err
 	}
 
 	absent := func(name string) bool { return !slices.Contains(files, name) }
-	dir, err := c.Fetch(ctx, r, commit, slices.DeleteFunc(checkpoint.ConfigFiles(), absent))
-	if err != nil {
-		return nil, err
-	}
-	return readArchitecture(dir)
-}
-
-// ConfigError reports that a model's config is available, but invalid or unsupported.
-type ConfigError struct{ error }
-
-func readArchitecture(dir string) (nn.Architecture, error) {
-	arch, err := model.ReadArchitecture(dir)
-	if err != nil {
-		return nil, ConfigError{err}
-	}
-	return arch, nil
+	return c.Fetch(ctx, r, commit, slices.DeleteFunc(configFiles(), absent))
 }
 
 // unverified returns the model and tokenizer files of a snapshot that may be corrupt, or all of them.

@@ -20,6 +20,7 @@ import (
 	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/internal/net/download"
 	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
 )
 
@@ -46,8 +47,14 @@ type failedProbe struct {
 	err error
 }
 
+// configFiles returns the files that say what a model computes. They include those that reveal an adapter
+// beside it, and the input format of its training.
+func configFiles() []string {
+	return append(checkpoint.ConfigFiles(), adapter.ConfigFile, adapter.FineTunedFile)
+}
+
 // smallFiles returns the files that a model may have besides its weights.
-func smallFiles() []string { return append(checkpoint.ConfigFiles(), tokenizer.Files()...) }
+func smallFiles() []string { return append(configFiles(), tokenizer.Files()...) }
 
 // completeModel downloads the files that a cached model lacks. If the hub is unreachable, the model is
 // used as it is.
@@ -68,7 +75,7 @@ func (c *Client) completeModel(ctx context.Context, r Repo, commit string) error
 
 	slices.Reverse(missing) // modules.json then follows the files that it lists.
 	_, err = c.Fetch(ctx, r, commit, missing)
-	isConfig := func(name string) bool { return slices.Contains(checkpoint.ConfigFiles(), name) }
+	isConfig := func(name string) bool { return slices.Contains(configFiles(), name) }
 	switch {
 	case err == nil:
 	case slices.ContainsFunc(missing, isConfig):

@@ -75,7 +75,9 @@ func TestArchitectureOfAPartialSnapshotHasItsPooling(t *testing.T) {
 	_, c, _ := partialEncoder(t)
 	want, err := model.ReadArchitecture(encoderDir)
 	require.NoError(t, err)
-	got, err := c.Architecture(t.Context(), pinned)
+	dir, err := c.Config(t.Context(), pinned)
+	require.NoError(t, err)
+	got, err := model.ReadArchitecture(dir)
 	require.NoError(t, err)
 	assert.Equal(t, want.Canonical(), got.Canonical())
 }
@@ -88,7 +90,7 @@ func TestUnreachableHubCostsACachedStartOneRequest(t *testing.T) {
 	}
 
 	_, before := h.Since(0)
-	_, err := c.Architecture(t.Context(), pinned)
+	_, err := c.Config(t.Context(), pinned)
 	require.NoError(t, err)
 	another := *c
 	dir, err := another.Model(t.Context(), pinned, false)
