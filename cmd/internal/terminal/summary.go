@@ -290,14 +290,13 @@ func (r *Summary) nextCommands(sum summaryFields) []string {
 	}
 
 	tokenizer := flag("--tokenizer", s.Tokenizer)
-	encoding := flag("--encoding", encodingOf(s))
 	split := cmp.Or(sum.EvalSplit, "train")
 	holdsOut := slices.ContainsFunc(s.TaskConfigs, func(d dataset.TaskConfig) bool { return d.Holdout })
 	if sum.EvalSplit == "" && holdsOut { // The job has neither evaluated nor trained on these rows.
 		split = "val"
 	}
 	list := [][]string{
-		slices.Concat([]string{dpt, "eval", run}, tokenizer, splitFlags(s, split), encoding),
+		slices.Concat([]string{dpt, "eval", run}, tokenizer, flag("--split", split)),
 		slices.Concat([]string{dpt, "predict", run}, tokenizer), // It prompts for the input.
 		slices.Concat([]string{dpt, "serve", run}, tokenizer),
 	}
@@ -313,14 +312,6 @@ func (r *Summary) nextCommands(sum summaryFields) []string {
 		commands[i] = format.ShellJoin(words)
 	}
 	return commands
-}
-
-// encodingOf returns the encoding of the job's files, which dpt eval does not assume for those of --data.
-func encodingOf(s job.Settings) string {
-	if len(s.TaskConfigs) == 0 {
-		return ""
-	}
-	return s.TaskConfigs[0].Encoding
 }
 
 // hasLabeledTest reports whether the job's data has a test split that can be scored. Those of the
@@ -340,35 +331,6 @@ func hasLabeledTest(s job.Settings) bool {
 		return err != nil || !split.Labeled
 	}
 	return !slices.ContainsFunc(tasks, lacksTest)
-}
-
-// splitFlags returns the flags with which dpt eval reads a split. They include any file that the
-// task config names, because adapters do not record file names.
-func splitFlags(s job.Settings, split string) []string {
-	if s.ValData != "" {
-		return []string{"--data", s.ValData}
-	}
-
-	data := s.Data
-	for _, d := range s.TaskConfigs {
-		file := d.Files[split]
-		train := d.Files["train"]
-		if d.Holdout {
-			file = train
-		}
-		path := filepath.Join(s.Data, file)
-		if d.Name == s.Task && cli.ExistingFile(path) == nil {
-			data = path
-			if file != train && dataset.SplitOfFile(filepath.Base(file)) != split {
-				return []string{"--data", data}
-			}
-		}
-	}
-
-	if data == "" {
-		return []string{"--split", split}
-	}
-	return []string{"--data", data, "--split", split}
 }
 
 // describeSplit names a split, with its files if they are on this machine. s may be nil.
