@@ -206,6 +206,28 @@ func StandaloneTemplate(t Tokenizer) string {
 	return assignments + source
 }
 
+// WithUserWording returns a decoder-only model's tokenizer whose template inserts each of the user's messages
+// between the given texts.
+func WithUserWording(t Tokenizer, texts []string) (Tokenizer, error) {
+	c, ok := t.(*causal)
+	if !ok {
+		return t, nil
+	}
+
+	literals := make([]string, len(texts))
+	for i, text := range texts {
+		literals[i] = literal(text)
+	}
+	format := ChatFormatOf(t)
+	format.Template = fmt.Sprintf(wordingFormat, strings.Join(literals, " + m.content + ")) + c.templateSource(format)
+	return WithChatFormat(t, format)
+}
+
+const wordingFormat = `{%% set worded = namespace(messages=[]) %%}{%% for m in messages %%}` +
+	`{%% if m.role == 'user' %%}{%% set worded.messages = worded.messages + [{'role': 'user', 'content': %s}] %%}` +
+	`{%% else %%}{%% set worded.messages = worded.messages + [m] %%}{%% endif %%}` +
+	`{%% endfor %%}{%% set messages = worded.messages %%}` + "\n"
+
 // embeddable returns a template that renders the same at the start of a line and before a tag.
 func embeddable(source string) string { return strings.TrimSuffix(source, "\n") + `{{ "" }}` }
 

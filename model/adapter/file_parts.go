@@ -98,9 +98,16 @@ func WindowLength(metadata map[string]string) int {
 	return max(n, 0)
 }
 
-// LongSourcesKey is the metadata key of an adapter whose training read more than a few sources in several
-// windows. A program that truncates them would not reach its scores.
+// LongSourcesKey is the metadata key that says whether training read more than a few sources in several
+// windows. A program that truncates them would not reach the adapter's scores.
 const LongSourcesKey = "long_sources"
+
+// LongSources returns the value of LongSourcesKey. It is not known for an adapter with windows of 0.12 or
+// earlier.
+func (file File) LongSources() (long, known bool) {
+	long, err := strconv.ParseBool(file.Metadata[LongSourcesKey])
+	return long, err == nil || WindowLength(file.Metadata) == 0
+}
 
 // WarnIfUntrained logs a warning if the adapter at path is the initial state of its run.
 func (file File) WarnIfUntrained(log *slog.Logger, path string) {
@@ -119,10 +126,15 @@ func (file File) WarnIfUntrained(log *slog.Logger, path string) {
 		"to resume a run, repeat its command", "adapter", path)
 }
 
+// RecordsTask reports whether the adapter's metadata says how a row becomes its input.
+func (file File) RecordsTask() bool {
+	return file.Metadata[dataset.TasksKey] != "" || file.Metadata[dataset.TaskKey] != ""
+}
+
 // WarnIfTaskless logs a warning if the adapter records no task. Its inputs then have no template,
 // which is wrong for an adapter that was trained with one.
 func (file File) WarnIfTaskless(log *slog.Logger, path string) {
-	if file.Metadata[dataset.TasksKey] == "" && file.Metadata[dataset.TaskKey] == "" {
+	if !file.RecordsTask() {
 		log.Warn("the adapter records no task, so inputs get no template; PEFT drops the task when it saves, so "+
 			"use the adapter that dpt wrote, or format the inputs as in training", "adapter", path)
 	}

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/dptune/dpt/dataset/tokenizer"
+	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/internal/gguf"
@@ -83,6 +84,30 @@ func Transformers(dir string, lora *adapter.LoRA, ckpt *checkpoint.Model, files 
 		return err
 	}
 	return checkpoint.WriteModel(dir, append(data, '\n'), tensors, extra)
+}
+
+// RecordTraining stores an adapter's metadata beside the model in dir, which includes what that training
+// has learned. dpt then formats the model's inputs as it would the adapter's.
+func RecordTraining(dir string, metadata map[string]string) error {
+	m, err := checkpoint.OpenModel(dir)
+	if err != nil {
+		return err
+	}
+	defer m.Close()
+
+	identity, err := model.Identify(m, dir)
+	if err != nil {
+		return err
+	}
+	fingerprint, err := identity.Fingerprint()
+	if err != nil {
+		return err
+	}
+
+	metadata = maps.Clone(metadata)
+	metadata["model_digest"] = fmt.Sprintf("%x", identity.Digest)
+	metadata[adapter.FingerprintKey] = fmt.Sprintf("%x", fingerprint)
+	return adapter.WriteFineTuned(dir, identity.Dim, metadata)
 }
 
 // Float32Config parses a config.json, and sets its data type to that of the results of Merge.

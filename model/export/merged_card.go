@@ -2,15 +2,12 @@ package export
 
 import (
 	"bytes"
-	"cmp"
 	_ "embed" // The model card is embedded.
 	"fmt"
-	"log/slog"
 	"strconv"
 	"strings"
 	"text/template"
 
-	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/format"
 	"github.com/dptune/dpt/model/adapter"
 )
@@ -19,31 +16,6 @@ const cardFile = "README.md"
 
 //go:embed merged_card.md.tmpl
 var mergedCardTemplate string
-
-// wording is the way in which a task turns a row into the model's input.
-type wording struct {
-	task     dataset.Task
-	template string
-	fields   []string
-}
-
-// wordingsOf returns those of an adapter's tasks whose input is more than one field as it stands.
-func wordingsOf(saved adapter.File) (list []wording) {
-	tasks, name, _ := dataset.DescribedTasks(saved.Metadata) // The weights do not depend on them.
-	for _, task := range tasks {
-		source := cmp.Or(task.Config().Templates[name].Source, task.Config().Source)
-		fields, _ := task.Fields(name)
-		if len(fields) != 1 || source != "{"+fields[0]+"}" {
-			list = append(list, wording{task, source, fields})
-		}
-	}
-	return list
-}
-
-func (w wording) warn(logger *slog.Logger, remedy string) {
-	logger.Warn("the exported model does not apply the task's template; "+remedy,
-		dataset.TaskAttr(w.task.Name()), "template", w.template)
-}
 
 // python returns an expression that formats the dict "row". Its fields are positional, because str.format
 // gives a meaning to the dots, colons and digits in a name.

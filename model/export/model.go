@@ -64,10 +64,6 @@ func (r *Request) writeModel(saved adapter.File, logger *slog.Logger) error {
 	if r.Format == FormatMerged {
 		return r.writeMerged(saved, m, trained, base.DecoderOnly)
 	}
-
-	for _, w := range wordingsOf(saved) {
-		w.warn(logger, "format the model's inputs as in training")
-	}
 	return r.writeGGUF(saved, arch, m, trained.Tokenizer, logger)
 }
 
@@ -86,10 +82,16 @@ func (r *Request) writeMerged(
 			return err
 		}
 		for _, w := range wordings {
-			w.warn(r.Logger, "use the code in its "+cardFile)
+			w.warn(r.Logger, "Transformers does not apply the task's template; use the code in the export's "+cardFile)
 		}
 	}
-	return r.writeDir(func(dir string) error { return Transformers(dir, saved.LoRA, m, files) })
+
+	return r.writeDir(func(dir string) error {
+		if err := Transformers(dir, saved.LoRA, m, files); err != nil || !saved.RecordsTask() {
+			return err
+		}
+		return RecordTraining(dir, saved.Metadata)
+	})
 }
 
 // writeGGUF writes r.Out and its Modelfile.
@@ -114,6 +116,10 @@ func (r *Request) writeGGUF(
 		contextLength += min(n, pipeline.MaxAdapterLength)
 	}
 
+	tok, err := withWording(tok, saved, logger)
+	if err != nil {
+		return err
+	}
 	modelfile, err := NewModelfile(filepath.Base(r.Out), tok, contextLength)
 	if err != nil {
 		return err

@@ -48,6 +48,27 @@ func TestModelfileReproducesThePrompt(t *testing.T) {
 	}
 }
 
+func TestWordingReachesEachMessageOfTheUser(t *testing.T) {
+	plain := withTemplate(t, turns)
+	worded, err := tokenizer.WithUserWording(plain, []string{"Is \"%}\n", " on, ", "?"})
+	require.NoError(t, err)
+
+	for _, s := range shapes {
+		c := s.conversation()
+		got, err := tokenizer.PromptText(worded, c)
+		require.NoError(t, err)
+
+		for i, m := range c.Messages {
+			if m.Role == tokenizer.User {
+				c.Messages[i].Content = "Is \"%}\n" + m.Content + " on, " + m.Content + "?"
+			}
+		}
+		want, err := tokenizer.PromptText(plain, c)
+		require.NoError(t, err)
+		assert.Equal(t, want, got, s.description)
+	}
+}
+
 func TestModelfileReportsWhatDiffers(t *testing.T) {
 	modelfile, err := NewModelfile("m.gguf", withTemplate(t, "{{ 'long' if messages | length > 2 }}"+turns), 0)
 	require.NoError(t, err)

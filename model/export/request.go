@@ -48,17 +48,25 @@ type Request struct {
 	Logger *slog.Logger   // Logger is required.
 }
 
-// DefaultFormat returns the format that suits an adapter and the path of its export.
-func DefaultFormat(saved adapter.File, out string) string {
+// DefaultFormat returns the format that suits the adapter and r.Out. It does not choose one that may
+// truncate the adapter's usual inputs.
+func (r *Request) DefaultFormat() (string, error) {
+	saved := r.Adapter
+	long, known := saved.LongSources()
 	switch {
-	case strings.EqualFold(filepath.Ext(out), ".gguf"):
-		return FormatGGUF
-	case mergesAsClassifier(saved) && !needsWindows(saved):
-		return FormatMerged
+	case strings.EqualFold(filepath.Ext(r.Out), ".gguf"):
+		return FormatGGUF, nil
+	case mergesAsClassifier(saved) && !known:
+		const format = setting.Name("format")
+		return "", setting.Errorf("%s does not record whether its texts exceed %d tokens, at which "+
+			"sentence-transformers truncates; use %s adapter, which reads them whole, or %s merged if they are shorter",
+			r.Source, adapter.WindowLength(saved.Metadata), format, format)
+	case mergesAsClassifier(saved) && !long:
+		return FormatMerged, nil
 	case saved.LoadsInPEFT():
-		return FormatPEFT
+		return FormatPEFT, nil
 	}
-	return FormatAdapter
+	return FormatAdapter, nil
 }
 
 // CheckFormat checks that the format can hold the adapter. It needs no model, so call it before a
@@ -66,6 +74,7 @@ func DefaultFormat(saved adapter.File, out string) string {
 func (r *Request) CheckFormat() error {
 	const format, method = setting.Name("format"), setting.Name("method")
 	saved := r.Adapter
+	long, _ := saved.LongSources()
 	switch {
 	case saved.FineTuned && r.Merges():
 		return fmt.Errorf("%s is already a Transformers model; use that directory", r.Path)
@@ -83,7 +92,7 @@ func (r *Request) CheckFormat() error {
 		}
 		return setting.Errorf("%s has a prompt, which cannot be merged into the weights; use %s adapter, or %s with "+
 			"%s lora", r.Source, format, train, method)
-	case r.Format == FormatMerged && needsWindows(saved):
+	case r.Format == FormatMerged && long:
 		return setting.Errorf("%s was trained on long texts, which sentence-transformers would truncate; use %s "+
 			"adapter, which reads them whole, or train with %s %d", r.Source, format,
 			setting.Name("max-source-length"), adapter.WindowLength(saved.Metadata))
@@ -104,9 +113,6 @@ func (r *Request) Write() error {
 
 // mergesAsClassifier reports whether an adapter can become a model of sentence-transformers.
 func mergesAsClassifier(saved adapter.File) bool { return saved.Head != nil && saved.Mergeable() }
-
-// needsWindows reports whether an adapter's usual inputs are too long for its base model alone.
-func needsWindows(saved adapter.File) bool { return saved.Metadata[adapter.LongSourcesKey] != "" }
 
 // Merges reports whether the format includes the base model.
 func (r *Request) Merges() bool { return r.Format == FormatMerged || r.Format == FormatGGUF }

@@ -135,6 +135,9 @@ func (f *evalOptions) evaluate(ctx context.Context, cmd *cli.Command, std cli.IO
 		return err
 	}
 
+	if err := f.takeModelAsRun(ctx, cmd, std.Err); err != nil {
+		return err
+	}
 	tasks, err := f.selectTasks(ctx, cmd, std.Err)
 	if err != nil {
 		return err

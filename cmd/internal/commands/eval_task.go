@@ -41,8 +41,11 @@ func (f *evalOptions) selectTasks(ctx context.Context, cmd *cli.Command, stderr 
 			return nil, err
 		}
 		f.data = cmp.Or(f.data, list.Dir)
-		tasks = list.List
-		recorded.warnOfOtherSources(tasks, f.sourcePrefix, cli.DefaultLog().Logger(stderr))
+		tasks = nil
+		prefix := ifSet(cmd, "source-prefix", &f.sourcePrefix)
+		for _, task := range list.List {
+			tasks = append(tasks, recorded.inheritPrefix(task, prefix, cli.DefaultLog().Logger(stderr)))
+		}
 	case tasks == nil:
 		return f.defineByColumns(ctx, cmd, stderr)
 	case cmd.Changed("source-prefix"):

@@ -1,7 +1,6 @@
 package commands
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -15,7 +14,10 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/coordinator/run"
+	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/export"
 	"github.com/dptune/dpt/model/hub"
@@ -83,11 +85,14 @@ func (f *exportOptions) run(ctx context.Context, cmd *cli.Command, stderr io.Wri
 	if err != nil {
 		return err
 	}
+	f.Logger = cli.DefaultLog().Logger(stderr)
+	if err := measureSources(f.Path, f.Adapter); err != nil {
+		f.Logger.Info("cannot measure the texts that the run was trained on", "reason", err)
+	}
 	if err := f.resolve(cmd); err != nil {
 		return err
 	}
 
-	f.Logger = cli.DefaultLog().Logger(stderr)
 	f.Adapter.WarnIfUntrained(f.Logger, f.Path)
 	f.Model, err = flags.FindModel(ctx, f.Model, f.Logger, stderr)
 	if err != nil {
@@ -108,6 +113,27 @@ func (f *exportOptions) run(ctx context.Context, cmd *cli.Command, stderr io.Wri
 		}
 	}
 	return flags.NameInError(f.Write())
+}
+
+// measureSources adds adapter.LongSourcesKey to the adapter at path, if it lacks that and is in a run's
+// directory.
+func measureSources(path string, saved adapter.File) error {
+	dir := runDirOf(path)
+	r, _ := run.Open(dir) // An adapter need not be in a run's directory.
+	if _, known := saved.LongSources(); known || !saved.Mergeable() || r == nil || r.Settings == nil {
+		return nil
+	}
+
+	tok, err := tokenizer.Open(filepath.Join(dir, adapter.PEFTDirName))
+	if err != nil {
+		return err
+	}
+	long, err := job.HasLongSources(*r.Settings, r.Spec, tok)
+	if err != nil {
+		return err
+	}
+	saved.Metadata[adapter.LongSourcesKey] = strconv.FormatBool(long)
+	return nil
 }
 
 // findOptionalModel returns the directory of an adapter's base model, or "" if it is unavailable. Only
@@ -139,10 +165,15 @@ func runFacts(path string, saved adapter.File, logger *slog.Logger) []adapter.Fa
 }
 
 // resolve applies the defaults for the adapter, and checks that the format can hold it.
-func (f *exportOptions) resolve(cmd *cli.Command) error {
+func (f *exportOptions) resolve(cmd *cli.Command) (err error) {
 	saved := f.Adapter
 	f.Name = flags.RunName(f.Source)
-	f.Format = cmp.Or(f.Format, export.DefaultFormat(saved, f.Out))
+	if f.Format == "" {
+		f.Format, err = f.DefaultFormat()
+		if err != nil {
+			return flags.NameInError(err)
+		}
+	}
 
 	ext := strings.ToLower(filepath.Ext(f.Out))
 	if slices.Contains([]string{".onnx", ".pt", ".pth", ".bin", ".safetensors", ".zip"}, ext) {

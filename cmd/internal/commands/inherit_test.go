@@ -5,6 +5,7 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -18,6 +19,7 @@ import (
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/hub/hubtest"
 )
 
 // Each setting that turns a row into the model's input reaches every command that is given the adapter.
@@ -49,14 +51,16 @@ func TestInputSettingsTravelWithTheAdapter(t *testing.T) {
 		{"wording of a task config", config, labels, "Is which lamp on?"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			first, second, exported := t.TempDir(), t.TempDir(), t.TempDir()
+			first, second, exported, merged := t.TempDir(), t.TempDir(), t.TempDir(), t.TempDir()
 			train := func(flags string, args ...string) {
 				const quick = "train --steps 1 --batch-size 1 --threads 1 --head lm --metric-for-best loss "
 				cmdtest.MustRun(t, nil, append(strings.Fields(quick+flags), args...)...)
 			}
-			train("--prompt-length 2 --max-target-length 9 "+c.first, "--out", first, "--model", cmdtest.ModelDir)
+			const lora = "--method lora --eval-first=false --max-target-length 9 "
+			train(lora+c.first, "--out", first, "--model", cmdtest.ModelDir)
 			train(c.again, "--out", second, "--init", first)
 			cmdtest.MustRun(t, nil, "export", first, "--out", exported, "--base-model", cmdtest.ModelDir)
+			cmdtest.MustRun(t, nil, "export", first, "--out", merged, "--format", "merged")
 
 			type line struct{ Loss float64 }
 			losses := func(dir string) []line {
@@ -65,29 +69,78 @@ func TestInputSettingsTravelWithTheAdapter(t *testing.T) {
 			want := losses(first)[len(losses(first))-1].Loss
 			assert.InEpsilon(t, want, losses(second)[0].Loss, 1e-6, "--init")
 
-			predicted := cmdtest.MustRun(t, nil, "predict", first, "val.jsonl", "--show-source")
-			assert.Contains(t, predicted, `"source":"`+c.source+`"`)
-			for _, dir := range []string{first, exported} {
-				scored := cmdtest.JSONLines[line](t, cmdtest.MustRun(t, nil, "eval", dir, "--data", "val.jsonl"))
-				assert.InEpsilon(t, want, scored[0].Loss, 1e-6, "eval")
+			users := [][]string{{first}, {exported}, {"--model", merged}}
+			if c.again == config {
+				users = append(users, []string{first, "--task", "t.toml"})
 			}
-			assert.Equal(t, predicted, cmdtest.MustRun(t, nil, "predict", exported, "val.jsonl", "--show-source"))
+			type prediction struct{ Answer json.RawMessage }
+			var answers []string
+			for _, args := range users {
+				args = append(args, "--data", "val.jsonl")
+				scored := cmdtest.JSONLines[line](t, cmdtest.MustRun(t, nil, append([]string{"eval"}, args...)...))
+				assert.InEpsilon(t, want, scored[0].Loss, 1e-5, "eval %s", args)
 
-			var answer struct{ Answer json.RawMessage }
-			require.NoError(t, json.Unmarshal([]byte(predicted), &answer))
-			served := askServer(t, first, answer.Answer[0] == '{', row)
-			assert.Contains(t, served, `"sources":["`+c.source+`"]`)
-			assert.Contains(t, served, string(answer.Answer))
+				predicted := cmdtest.MustRun(t, nil, append([]string{"predict", "--show-source"}, args...)...)
+				assert.Contains(t, predicted, `"source":"`+c.source+`"`, args)
+				answers = append(answers, string(cmdtest.JSONLines[prediction](t, predicted)[0].Answer))
+			}
+			assert.Equal(t, answers[0], answers[1], "the exported adapter")
+
+			for _, i := range []int{0, 2} {
+				served := askServer(t, users[i], answers[i][0] == '{', row)
+				assert.Contains(t, served, `"sources":["`+c.source+`"]`)
+				assert.Contains(t, served, answers[i])
+			}
 		})
 	}
 }
 
+func TestExportsOfADecoderCarryItsWording(t *testing.T) {
+	model, err := filepath.Abs(chatModel)
+	require.NoError(t, err)
+	t.Chdir(t.TempDir())
+	cmdtest.WriteFile(t, ".", "train.csv", "q,c,a\nb,c,d\ne,f,g\n")
+	train := func(args ...string) {
+		cmdtest.MustRun(t, nil, append(strings.Fields("train --data train.csv --text-column q --target-column a "+
+			"--method lora --steps 1 --batch-size 1 --threads 1 --eval-every -1 --max-target-length 2"), args...)...)
+	}
+	train("--model", model, "--out", "one", "--source-prefix", `say "it": `)
+	train("--model", model, "--out", "two", "--text-column", "c")
+
+	cmdtest.MustRun(t, nil, "export", "one", "--format", "gguf")
+	assert.Contains(t, string(testutil.ReadFile(t, "one.gguf")), `"say \"it\": " + m.content`)
+	assert.Contains(t, string(testutil.ReadFile(t, "one.Modelfile")), `user\nsay \x22it\x22: "`)
+	code, _, log := cmdtest.Run(t, nil, "export", "two", "--format", "gguf")
+	assert.Zero(t, code)
+	assert.Contains(t, log, "neither fill several fields")
+
+	cmdtest.MustRun(t, nil, "export", "one", "--format", "merged")
+	serveOnHub(t, "one-merged")
+	for args, want := range map[string]string{
+		"one-merged z":                           `say \"it\": z`,
+		"--model o/n":                            `say \"it\": x`,
+		"--model one-merged --q y":               `say \"it\": y`,
+		"--model one-merged --source-prefix ask": "askx",
+		"--model one-merged --source-prefix=":    "x",
+	} {
+		code, out, log := cmdtest.RunExact(t, strings.NewReader("x\n"),
+			strings.Fields("predict --show-source --max-target-length 1 "+args)...)
+		require.Zero(t, code, log)
+		assert.Contains(t, out, `"source":"`+want+`"`, args)
+	}
+
+	// A merged model is not the base model of the adapters beside it.
+	require.NoError(t, os.CopyFS("served/a", os.DirFS("one-merged")))
+	require.NoError(t, os.CopyFS("served/b", os.DirFS("one/adapter")))
+	assert.Contains(t, askServer(t, []string{"--adapter-dir", "served"}, false, `"x"`), `say \"it\": x`)
+}
+
 // askServer serves a run, and returns its response to one row.
-func askServer(t *testing.T, dir string, classifies bool, row string) string {
+func askServer(t *testing.T, model []string, classifies bool, row string) string {
 	var log testutil.Output
 	ended := make(chan int)
 	go func() {
-		args := []string{"serve", dir, "--listen", "127.0.0.1:0"}
+		args := append([]string{"serve", "--listen", "127.0.0.1:0"}, model...)
 		std := cli.IO{In: strings.NewReader(""), Out: io.Discard, Err: &log}
 		ended <- cli.Run(t.Context(), cmdtest.Root(), args, std)
 	}()
@@ -198,13 +251,29 @@ func TestPredictTakesNoNameOfRowsForAText(t *testing.T) {
 	}
 }
 
+// serveOnHub publishes the files of a directory as the repository o/n.
+func serveOnHub(t *testing.T, dir string) {
+	files := map[string][]byte{}
+	for _, name := range listDir(t, dir) {
+		files[name] = testutil.ReadFile(t, dir, name)
+	}
+	t.Setenv("HF_ENDPOINT", hubtest.New(t, files).URL)
+	t.Setenv("HF_HUB_CACHE", t.TempDir())
+	t.Setenv("HF_HUB_OFFLINE", "")
+}
+
 func TestAdapterInAModelDirectoryIsNeverIgnored(t *testing.T) {
 	both, onlyAdapter := t.TempDir(), t.TempDir()
 	require.NoError(t, os.CopyFS(both, os.DirFS(cmdtest.ModelDir)))
-	for dir, want := range map[string]string{both: "both a model and a PEFT adapter", onlyAdapter: "pass it as RUN"} {
-		cmdtest.WriteFile(t, dir, "adapter_config.json", "{}")
-		for _, command := range []string{"eval --task cb", "predict", "train --dry-run"} {
-			code, _, stderr := cmdtest.RunExact(t, nil, append(strings.Fields(command), "--model", dir)...)
+	cmdtest.WriteFile(t, both, "adapter_config.json", "{}")
+	cmdtest.WriteFile(t, onlyAdapter, "adapter_config.json", "{}")
+	serveOnHub(t, both)
+
+	const hasBoth = "both a model and a PEFT adapter"
+	for model, want := range map[string]string{both: hasBoth, "o/n": hasBoth, onlyAdapter: "pass it as RUN"} {
+		// Training comes first and last, so that it meets an empty cache and a full one.
+		for _, command := range []string{"train --dry-run", "eval --task cb", "predict", "train --dry-run"} {
+			code, _, stderr := cmdtest.RunExact(t, nil, append(strings.Fields(command), "--model", model)...)
 			assert.NotZero(t, code, command)
 			assert.Contains(t, stderr, want, command)
 		}

@@ -77,6 +77,31 @@ func (f *pipelineFlags) check(ctx context.Context, cmd *cli.Command, runArgs []s
 	return f.defaultModel(f.adapter)
 }
 
+// takeModelAsRun makes a fine-tuned or merged model in --model the command's RUN, if there is no other,
+// because it records the format of its inputs. --source-prefix replaces that record.
+func (f *pipelineFlags) takeModelAsRun(ctx context.Context, cmd *cli.Command, stderr io.Writer) error {
+	if f.adapter != "" || cmd.Changed("source-prefix") {
+		return nil
+	}
+	logger := cli.DefaultLog().Logger(stderr)
+	dir, err := flags.FindModel(ctx, f.model, logger, stderr)
+	if dir == "" || !isTrainedModel(dir) {
+		return err
+	}
+	if err := model.CheckNoAdapter(dir); err != nil {
+		return err
+	}
+
+	logger.Info("using the task that the model was trained on, unless --source-prefix is set", "model", f.model)
+	f.adapter = dir
+	return nil
+}
+
+// isTrainedModel reports whether dir holds a model that dpt has fine-tuned or merged.
+func isTrainedModel(dir string) bool {
+	return cli.ExistingFile(filepath.Join(dir, adapter.FineTunedFile)) == nil
+}
+
 // defaultModel selects the adapter's base model unless a model is already chosen.
 func (f *pipelineFlags) defaultModel(path string) error {
 	if f.model != "" || path == "" {

@@ -146,18 +146,24 @@ func readTrainingRecord(path string) (trainingRecord, error) {
 // runDirOf returns the directory that holds an adapter. A shell completes "RUN/adapter" with a slash.
 func runDirOf(path string) string { return filepath.Dir(filepath.Clean(path)) }
 
-// warnOfOtherSources warns about each task that, with the prefix, has another source than the
-// recorded task of its name. The task config of training does, if --source-prefix completed it.
-func (r trainingRecord) warnOfOtherSources(tasks []dataset.Task, prefix string, logger *slog.Logger) {
-	for _, task := range tasks {
-		source := task.WithPrefix(prefix).Config().Source
-		for _, trained := range r.tasks {
-			if trained.Name() == task.Name() && trained.Config().Source != source {
-				logger.Warn("the adapter was trained with another source; omit --task to use that one",
-					"source", source, "trained", trained.Config().Source)
-			}
-		}
+// inheritPrefix gives a task config the prefix that completed it in training, as --init does, unless the
+// user has chosen one. It warns if the source still differs from that of the recorded task of its name.
+func (r trainingRecord) inheritPrefix(task dataset.Task, chosen *string, logger *slog.Logger) dataset.Task {
+	i := slices.IndexFunc(r.tasks, func(t dataset.Task) bool { return t.Name() == task.Name() })
+	if i < 0 {
+		return task
 	}
+
+	trained := r.tasks[i].Config().Source
+	prefix, isRest := dataset.PrefixOver(trained, task.Config().Source)
+	if isRest && chosen == nil {
+		return task.WithPrefix(prefix)
+	}
+	if !isRest || *chosen != prefix {
+		logger.Warn("the adapter was trained with another source; omit --task to use that one",
+			"source", task.WithPrefix(*cmp.Or(chosen, new(""))).Config().Source, "trained", trained)
+	}
+	return task
 }
 
 // templateFor returns the chosen template, or else the recorded one if all the tasks have it, or

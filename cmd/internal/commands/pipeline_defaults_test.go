@@ -175,19 +175,20 @@ func TestRecordedPrefixCannotBeRepeated(t *testing.T) {
 	}
 }
 
-func TestTaskConfigWithoutThePrefixOfTrainingIsReported(t *testing.T) {
+func TestTaskConfigWithAnotherPrefixThanInTrainingIsReported(t *testing.T) {
 	run, _ := notesRun(t, dataset.Dialect{})
 	config := cmdtest.WriteFile(t, run, "notes.toml", "name = 'notes'\nsource = '{text}'\nanswer = 'label'\n"+
 		"labels = ['early', 'late']")
 	cmdtest.WriteFile(t, run, "val.csv", "text,label\na,late\n")
 
 	for _, args := range [][]string{{"eval", run, "--task", config}, {"predict", run, "a", "--task", config}} {
-		_, _, stderr := cmdtest.Run(t, nil, args...)
+		_, _, stderr := cmdtest.Run(t, nil, append(args, "--source-prefix", "")...)
 		assert.Contains(t, stderr, "trained with another source", args[0])
 
-		code, _, stderr := cmdtest.Run(t, nil, append(args, "--source-prefix", "note: ")...)
+		code, out, stderr := cmdtest.Run(t, nil, append(args, "--source-prefix", "note: ")...)
 		assert.Zero(t, code, stderr)
 		assert.NotContains(t, stderr, "another source", args[0])
+		assert.Equal(t, out, cmdtest.MustRun(t, nil, args...), "%s inherits the prefix", args[0])
 	}
 }
 

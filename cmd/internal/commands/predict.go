@@ -9,6 +9,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/coordinator/evaluation"
+	"github.com/dptune/dpt/coordinator/run"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model/pipeline"
 )
@@ -24,7 +25,8 @@ type predictOptions struct {
 	showSource   bool
 	search       generationFlags
 	columns      columnFlags
-	trained      *trainingRecord    // trained is nil unless the task is one that the adapter records.
+	isRecorded   bool               // isRecorded is set if the task is one that the adapter records.
+	itsRun       *run.Run           // itsRun is nil unless the adapter is in a run's directory.
 	fields       map[string]*string // values of the per-field flags
 }
 
@@ -47,7 +49,7 @@ func predictCommand() *cli.Command {
 		"terminal, the command prompts for the fields.\n\nWith --format csv or tsv, the header names the fields. " +
 		"Rows are written back with label and probability columns, or an output column. A cell that a " +
 		"spreadsheet would run as a formula gets a leading apostrophe; JSON Lines is exact.\n\nWithout RUN, the " +
-		"base model is used on its own."
+		"base model is used on its own; a fine-tuned or merged one keeps the input format of its training."
 
 	cmd.Examples = []cli.Example{
 		{Command: `dpt predict runs/support "Where is my card?"`},
@@ -88,6 +90,9 @@ func predictCommand() *cli.Command {
 		var runArgs []string
 		runArgs, f.input = splitArgs(cmd.Args(), f.adapter != "")
 		if err := f.check(ctx, cmd, runArgs, std.Err); err != nil {
+			return err
+		}
+		if err := f.takeModelAsRun(ctx, cmd, std.Err); err != nil {
 			return err
 		}
 		schema, err := f.loadSchema(ctx, cmd, std.Err)
@@ -142,10 +147,10 @@ func (f *predictOptions) run(ctx context.Context, cmd *cli.Command, schema *pipe
 	}
 
 	taskFor := func(data string) dataset.Task {
-		if f.trained == nil {
+		if !f.isRecorded {
 			return schema.Task
 		}
-		return evaluation.ForData(schema.Task, f.trained.run, data)
+		return evaluation.ForData(schema.Task, f.itsRun, data)
 	}
 	if err := f.findRows(taskFor(f.data), cli.DefaultLog().Logger(std.Err)); err != nil {
 		return err

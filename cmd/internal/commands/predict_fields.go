@@ -38,7 +38,10 @@ func (f *predictOptions) bindFields(cmd *cli.Command, args []string) error {
 		}
 	}
 
-	for _, arg := range args { // RUN is the first argument that names an adapter.
+	// RUN is the first argument that names an adapter, or else a model that records its task.
+	model := flagValue(args, "model")
+	others := slices.DeleteFunc(slices.Clone(args), func(arg string) bool { return arg == model })
+	for _, arg := range append(others, model) {
 		path := adapter.Find(arg)
 		if run != "" || flags.CheckAdapter(path) != nil {
 			continue
@@ -125,9 +128,8 @@ func (f *predictOptions) loadSchema(ctx context.Context, cmd *cli.Command, stder
 		return nil, err
 	}
 
-	if slices.Contains(recorded.tasks, task) {
-		f.trained = &recorded
-	}
+	f.isRecorded = slices.Contains(recorded.tasks, task)
+	f.itsRun = recorded.run
 
 	hasTask := task != dataset.Task{}
 	switch {
@@ -140,13 +142,13 @@ func (f *predictOptions) loadSchema(ctx context.Context, cmd *cli.Command, stder
 		if err != nil {
 			return nil, err
 		}
-	case cmd.Changed("source-prefix") && f.trained != nil:
+	case cmd.Changed("source-prefix") && f.isRecorded:
 		return nil, cmd.Usagef(prefixIsRecorded)
 	}
 
 	logger := cli.DefaultLog().Logger(stderr)
+	task = recorded.inheritPrefix(task, ifSet(cmd, "source-prefix", &f.sourcePrefix), logger)
 	tasks := []dataset.Task{task}
-	recorded.warnOfOtherSources(tasks, f.sourcePrefix, logger)
 	known := recorded.templateFor(tasks, f.template)
 	if known != "" && recorded.hasLengths && f.sourcePrefix == "" {
 		return pipeline.NewSchema(task, known)

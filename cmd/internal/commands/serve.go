@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -104,16 +105,22 @@ func checkNamedAdapter(v string) error {
 }
 
 func (f *serveOptions) check(ctx context.Context, cmd *cli.Command, stderr io.Writer) error {
-	if len(cmd.Args()) == 0 && len(f.adapters) == 0 && f.adapterDir == "" {
-		return cmd.Usagef("no adapter specified; pass a run directory, --adapter NAME=PATH or --adapter-dir DIR")
-	}
+	run := cmp.Or(cmd.Arg(0), f.model)
 	if err := f.pipelineFlags.check(ctx, cmd, cmd.Args(), stderr); err != nil {
 		return err
+	}
+	if len(f.adapters) == 0 && f.adapterDir == "" {
+		if err := f.takeModelAsRun(ctx, cmd, stderr); err != nil {
+			return err
+		}
+		if f.adapter == "" {
+			return cmd.Usagef("no adapter specified; pass a run directory, --adapter NAME=PATH or --adapter-dir DIR")
+		}
 	}
 
 	if f.adapter != "" { // RUN is served under its base name.
 		isInvalid := func(c rune) bool { return c == '=' || httpapi.CheckName(string(c)) != nil }
-		words := strings.FieldsFunc(flags.RunName(cmd.Arg(0)), isInvalid)
+		words := strings.FieldsFunc(flags.RunName(run), isInvalid)
 		name := strings.Join(words, "-")
 		if err := httpapi.CheckName(name); err != nil {
 			return cmd.Usagef("%s; pass --adapter NAME=PATH", err)
@@ -160,7 +167,7 @@ func (f *serveOptions) named(ctx context.Context, cmd *cli.Command, stderr io.Wr
 		entries, _ := os.ReadDir(f.adapterDir) // Loading the adapters reports errors.
 		for _, e := range entries {
 			path := adapter.Find(filepath.Join(f.adapterDir, e.Name()))
-			if filepath.Base(path) != "model" {
+			if !isTrainedModel(path) {
 				_ = f.defaultModel(path)
 			}
 		}

@@ -87,6 +87,37 @@ func TestClassifierOfShortTextsIsMerged(t *testing.T) {
 	assert.Contains(t, string(testutil.ReadFile(t, "out", "sentence_bert_config.json")), ": 21")
 }
 
+// An adapter of 0.12 does not record whether its texts were long, so its run's data decides.
+func TestEarlierClassifierIsMergedOnlyIfItsTextsWereShort(t *testing.T) {
+	encoder, err := filepath.Abs(encoders + "mpnet")
+	require.NoError(t, err)
+	t.Chdir(t.TempDir())
+	for run, c := range map[string]struct{ text, format string }{
+		"short": {"", "merged"}, "long": {opening, "adapter"},
+	} {
+		data := cmdtest.WriteFile(t, ".", run+".csv", fmt.Sprintf("text,label\n%sok,yes\n%[1]scold,no\n", c.text))
+		cmdtest.MustRun(t, nil, "train", "--model", encoder, "--data", data, "--threads", "1", "--method", "head",
+			"--text-column", "text", "--label-column", "label", "--eval-every", "-1", "--out", run)
+		file, err := adapter.Read(run)
+		require.NoError(t, err)
+		assert.Equal(t, fmt.Sprint(run == "long"), file.Metadata[adapter.LongSourcesKey])
+		delete(file.Metadata, adapter.LongSourcesKey)
+		require.NoError(t, adapter.Write(filepath.Join(run, adapter.FileName), file))
+
+		args := []string{"export", run}
+		if c.format == "adapter" {
+			args = append(args, "--base-model", "me/mpnet")
+		}
+		assert.Equal(t, run+"-"+c.format+"\n", cmdtest.MustRun(t, nil, args...))
+
+		cmdtest.WriteFile(t, ".", data, "text,label\nother,yes\nrows,no\n")
+		code, _, errs := cmdtest.Run(t, nil, "export", run, "--out", "unknown")
+		assert.NotZero(t, code)
+		assert.Contains(t, errs, "use --format adapter, which reads them whole, or --format merged if")
+	}
+	cmdtest.MustRun(t, nil, "export", "short", "--format", "merged", "--out", "chosen")
+}
+
 // An adapter that records no window was trained on truncated texts.
 func TestAdapterWithoutWindowsTruncates(t *testing.T) {
 	testutil.Extended(t)
