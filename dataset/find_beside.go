@@ -1,6 +1,7 @@
 package dataset
 
 import (
+	"errors"
 	"fmt"
 	"io/fs"
 	"path"
@@ -94,10 +95,9 @@ func namedAlike(fsys fs.FS, file, split string) (alike []string, _ error) {
 // takesDefaultNames reports whether files such as test.csv belong to a known file. Beside a train.csv,
 // they belong to that one and its variants, such as train_100.csv, but not to shop_train.csv.
 func takesDefaultNames(fsys fs.FS, dir string, task Task, known string) bool {
-	named, pattern := splitPattern(known)
 	isFromConfig := !strings.HasPrefix(known, "./") // A config names only the files that lack a default name.
 	switch {
-	case isFromConfig, named == splitTrain && strings.HasPrefix(pattern, "*"):
+	case isFromConfig, SplitOfFile(known) == splitTrain && !namesDataSet(known):
 		return true
 	case known != task.spec.fileOf(splitTrain):
 		return false
@@ -125,18 +125,45 @@ func (e *missingSplitError) Error() string {
 	return fmt.Sprintf("%s; found %s; name the file that you mean", e.reason, strings.Join(e.found, ", "))
 }
 
-// SimilarFiles lists the task's files that mention a split in their names, such as dev_r1.jsonl. It
-// serves advice on a missing split, and so ignores errors.
-func SimilarFiles(fsys fs.FS, task Task, split string) []string {
-	in, dir, done, err := findTask(fsys, task)
-	if err != nil {
-		return nil
+// Candidates returns the files that an error for a missing split lists, such as dev_r1.jsonl.
+func Candidates(err error) []string {
+	if missing, ok := errors.AsType[*missingSplitError](err); ok {
+		return missing.found
 	}
-	defer done()
-	return similarFiles(in, dir, split)
+	return nil
 }
 
-// similarFiles is SimilarFiles for a directory. It includes the files of a subdirectory such as "test".
+// CheckOneDataSet returns an error if a split could be that of several data sets, because the task's
+// directory has both a file such as test.csv and one such as shop_test.csv.
+func CheckOneDataSet(fsys fs.FS, task Task, split string) error {
+	in, dir, done, err := findTask(fsys, task)
+	if err != nil {
+		return err
+	}
+	defer done()
+
+	var found []string
+	hasSeveral := false
+	for _, s := range slices.Compact([]string{canonicalSplit(split), splitTrain}) {
+		plain, _ := filesByDefaultName(in, dir, task, s) // Reading the split reports the error.
+		files := similarFiles(in, dir, s)
+		found = append(found, files...)
+		hasSeveral = hasSeveral || plain != nil && slices.ContainsFunc(files, namesDataSet)
+	}
+	if hasSeveral {
+		return &missingSplitError{displayPath(in, dir) + " has the splits of several data sets", found}
+	}
+	return nil
+}
+
+// namesDataSet tells a file such as shop_test.csv from test.csv and its variants, such as test_100.csv.
+func namesDataSet(file string) bool {
+	split, pattern := splitPattern(file)
+	return split != "" && !strings.HasPrefix(pattern, "*") && IsDataFile(file)
+}
+
+// similarFiles lists the files in dir that mention a split in their names, and those of a subdirectory
+// such as "test". It serves advice, and so ignores errors.
 func similarFiles(fsys fs.FS, dir, split string) (names []string) {
 	entries, _ := fs.ReadDir(fsys, dir)
 	for _, e := range entries {

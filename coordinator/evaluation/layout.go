@@ -7,6 +7,7 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/run"
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/fault"
 )
 
 // ForData returns an adapter's task as it reads the data that a command names, which is empty for a
@@ -22,7 +23,7 @@ func ForData(task dataset.Task, r *run.Run, data string) dataset.Task {
 	}
 
 	dialect.Encoding = ""
-	if r == nil || r.Settings == nil || !isDataOf(*r.Settings, data) {
+	if !isDataOf(r, data) {
 		dialect.Columns = nil
 		dialect.Borrowed = true
 	}
@@ -46,8 +47,26 @@ func withFilesOfRun(task dataset.Task, r *run.Run, data string) dataset.Task {
 	return task.WithFilesOf(own[0], fsys)
 }
 
-// isDataOf reports whether data names a job's data set, or a file of one of its splits.
-func isDataOf(s job.Settings, data string) bool {
+// CheckDirectory returns an error if data is a directory of several data sets, and nothing says which of
+// them an adapter's task means. task is the result of [ForData].
+func CheckDirectory(task dataset.Task, r *run.Run, data, split string) error {
+	info, err := os.Stat(data)
+	if err != nil || !info.IsDir() || task.Embedded() || task.Config().Files["train"] != "" || isDataOf(r, data) {
+		return nil
+	}
+	fsys, err := dataset.OpenDir(data)
+	if err != nil {
+		return err
+	}
+	return fault.Permanent(dataset.CheckOneDataSet(fsys, task, split))
+}
+
+// isDataOf reports whether data names the data set of a run, which may be nil, or a file of one of its splits.
+func isDataOf(r *run.Run, data string) bool {
+	if r == nil || r.Settings == nil {
+		return false
+	}
+	s := r.Settings
 	named, err := os.Stat(data)
 	if err != nil {
 		return data != "" && job.DataURL(data) == s.Data

@@ -108,6 +108,12 @@ func (c Config) Load(ctx context.Context, tasks []dataset.Task) (splits []Split,
 	}
 
 	for _, task := range tasks {
+		if hasValData := c.Job != nil && c.Job.ValData != ""; c.Trained && !hasValData {
+			if err := CheckDirectory(task, c.Run, c.Data, c.splitName()); err != nil {
+				return nil, err
+			}
+		}
+
 		var split *dataset.Split
 		if c.Job != nil {
 			split, err = c.loadJobSplit(task)
@@ -229,7 +235,8 @@ func (c Config) loadSplit(
 	switch {
 	case file == "":
 		if task.Config().Holdout && task.Name() == dataset.Custom { // Training had no validation files.
-			if found, _ := dataset.HasSplit(fsys, task.WithoutHoldout(), "val"); found && !c.isRunData() {
+			found, err := dataset.HasSplit(fsys, task.WithoutHoldout(), "val") // Reading it reports the error.
+			if (found || err != nil) && !isDataOf(c.Run, c.Data) {
 				task = task.WithoutHoldout()
 			}
 		}
@@ -238,7 +245,8 @@ func (c Config) loadSplit(
 		return c.loadWholeFile(fsys, file, task)
 	}
 
-	if c.Split == "test" && dataset.SplitOfFile(file) == "" && !task.MarksSplits(fsys, file) {
+	isNoSplit := dataset.SplitOfFile(file) == "" && !task.MarksSplits(fsys, file) && !isDataOf(c.Run, c.Data)
+	if c.Split == "test" && isNoSplit {
 		task, _ = task.WholeFile(fsys, file, "test") // Nothing says that the test rows are elsewhere.
 		return c.read(fsys, task, "test")
 	}
@@ -251,10 +259,6 @@ func (c Config) loadSplit(
 		return nil, errCrossValidated
 	}
 	return nil, fmt.Errorf("%w; omit --split to evaluate all rows of a file", err)
-}
-
-func (c Config) isRunData() bool {
-	return c.Run != nil && c.Run.Settings != nil && isDataOf(*c.Run.Settings, c.Data)
 }
 
 // warnOfOtherRows reports that a split is not the one that the run evaluated, with the cause if that is known.

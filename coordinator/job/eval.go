@@ -2,7 +2,9 @@ package job
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"math"
 	"slices"
@@ -30,12 +32,8 @@ func (j *Job) loadEval(task dataset.Task, tmpl dataset.Template, s Settings, log
 	}
 
 	if s.EvalSplit == "" && s.ValData == "" {
-		exists, err := dataset.HasSplit(fsys, task, "val")
-		if err != nil {
-			return nil, err
-		}
-		if !exists {
-			if similar := dataset.SimilarFiles(fsys, task, "val"); similar != nil {
+		if _, err := dataset.FilesOf(fsys, task, "val"); errors.Is(err, fs.ErrNotExist) {
+			if similar := dataset.Candidates(err); len(similar) > 0 {
 				logger.Warn("ignoring files that are named like a validation split; to use one, pass it with "+
 					"--val-data, or name it under files in the task config", "files", strings.Join(similar, " "))
 			}

@@ -58,7 +58,7 @@ func (f *dataFlags) examples(task dataset.Task, split string, log *slog.Logger) 
 
 	files, err := dataset.FilesOf(fsys, task, split)
 	if errors.Is(err, fs.ErrNotExist) {
-		if similar := dataset.SimilarFiles(fsys, task, split); similar != nil {
+		if similar := dataset.Candidates(err); len(similar) > 0 {
 			log.Info("ignoring files that may belong to other data", "split", split,
 				"files", strings.Join(similar, " "))
 		}

@@ -32,25 +32,32 @@ func TestEvalScoresAndNamesTheFileThatWasMeant(t *testing.T) {
 	for name, rows := range map[string]int{
 		"shop_train.csv": 12, "shop_dev.csv": 2, "shop_test.csv": 3, "train.csv": 7, "val.csv": 4, "test.csv": 5,
 		"copy/shop_train.csv": 2, "copy/shop_test.csv": 6, "copy/test.csv": 2, "other/test.csv": 8,
+		"other/test_hard.csv": 1, "other/rows.csv": 9,
 	} {
 		writeQuestions(t, name, rows)
 	}
 	const columns = " --text-column q --target-column a --max-target-length 2"
 	cmdtest.MustRun(t, nil, append(strings.Fields("train --data shop_train.csv --out run --steps 1 --batch-size 1 "+
 		"--prompt-length 2 --threads 1"+columns), "--model", cmdtest.ModelDir)...)
+	cmdtest.MustRun(t, nil, append(strings.Fields("train --data other/rows.csv --out rows --steps 1 --batch-size 1 "+
+		"--prompt-length 2 --threads 1 --eval-every -1"+columns), "--model", cmdtest.ModelDir)...)
+	require.NoError(t, os.CopyFS("bare", os.DirFS("run/adapter")))
 	peft := cmdtest.NewPrompt(t)
 	peft.Metadata = nil
 	cmdtest.WritePrompt(t, ".", "peft.safetensors", peft)
 
 	for args, want := range map[string]string{
-		"run":                                    "2 of shop_dev.csv",
-		"run --split test":                       "3 of shop_test.csv",
-		"run --data shop_train.csv":              "12 of shop_train.csv",
-		"run --data shop_train.csv --split test": "3 of shop_test.csv",
-		"run --data . --split test":              "3 of shop_test.csv",
-		"run --data .":                           "2 of shop_dev.csv",
-		"run --data copy --split test":           "6 of shop_test.csv",
-		"run --data other --split test":          "8 of test.csv",
+		"run":                                     "2 of shop_dev.csv",
+		"run --split test":                        "3 of shop_test.csv",
+		"run --data shop_train.csv":               "12 of shop_train.csv",
+		"run --data shop_train.csv --split test":  "3 of shop_test.csv",
+		"run --data . --split test":               "3 of shop_test.csv",
+		"run --data .":                            "2 of shop_dev.csv",
+		"run --data copy --split test":            "6 of shop_test.csv",
+		"run --data other --split test":           "8 of test.csv",
+		"bare --data other --split test":          "8 of test.csv",
+		"run --data other/rows.csv --split test":  "9 of rows.csv",
+		"rows --data other/rows.csv --split test": "8 of test.csv",
 
 		"peft.safetensors --data shop_train.csv" + columns: "12 of shop_train.csv",
 		"--data train.csv" + columns:                       "7 of train.csv",
@@ -67,6 +74,17 @@ func TestEvalScoresAndNamesTheFileThatWasMeant(t *testing.T) {
 		assert.Equal(t, want, fmt.Sprint(got.Examples, " of ", filepath.Base(got.Files[0])), args)
 	}
 	assert.Contains(t, cmdtest.MustRun(t, nil, "predict", "run", ".", "--show-source"), "shop_test.csv 2")
+
+	// Without its run or its training file, nothing says which data set is the adapter's.
+	require.NoError(t, os.Remove("copy/shop_train.csv"))
+	for _, args := range []string{
+		"eval bare --data . --split test", "predict bare .", "eval run --data copy --split test",
+		"eval peft.safetensors --data . --split test" + columns,
+	} {
+		code, _, stderr := cmdtest.Run(t, nil, strings.Fields(args)...)
+		assert.NotZero(t, code, args)
+		assert.Regexp(t, `several data sets; found \S*shop_test.csv, \S*test.csv`, stderr, args)
+	}
 }
 
 func TestADirectoryMeansTheRowsThatTheRunsColumnMarks(t *testing.T) {
