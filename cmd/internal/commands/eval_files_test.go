@@ -99,3 +99,21 @@ func TestADirectoryMeansTheRowsThatTheRunsColumnMarks(t *testing.T) {
 	assert.NotZero(t, code)
 	assert.Contains(t, stderr, "its test split is only a part of all.csv")
 }
+
+func TestAnAmbiguousValidationSplitIsNotReplacedByAHoldout(t *testing.T) {
+	t.Chdir(t.TempDir())
+	require.NoError(t, os.Mkdir("new", 0o700))
+	for name, rows := range map[string]int{"rows.csv": 30, "new/train.csv": 30, "new/val.csv": 4, "new/dev.csv": 5} {
+		writeQuestions(t, name, rows)
+	}
+	cmdtest.MustRun(t, nil, append(strings.Fields("train --data rows.csv --out run --steps 1 --batch-size 1 "+
+		"--prompt-length 2 --threads 1 --text-column q --target-column a --max-target-length 2"),
+		"--model", cmdtest.ModelDir)...)
+
+	code, _, stderr := cmdtest.Run(t, nil, "eval", "run", "--data", "new")
+	assert.NotZero(t, code)
+	assert.Regexp(t, `found both \S*val.csv and \S*dev.csv`, stderr)
+
+	require.NoError(t, os.Remove("new/val.csv"))
+	assert.Contains(t, cmdtest.MustRun(t, nil, "eval", "run", "--data", "new"), `"examples":5`)
+}
