@@ -9,8 +9,8 @@ import (
 	"github.com/dptune/dpt/model/adapter"
 )
 
-// The functions in this file return the values that a job inherits from its initial adapter. None
-// of them applies to a job without one.
+// The functions in this file return the values that a job inherits from its initial adapter. A job
+// without one inherits only the input format of a fine-tuned or merged model.
 
 func (r *resolver) initialPath() candidate[string] {
 	if r.initial == nil {
@@ -52,49 +52,57 @@ func (r *resolver) inheritedBottleneck() candidate[int] {
 	return when(r.initial.Method == r.Method && !lacksFactors, because(r.initial.Bottleneck, FromInitialAdapter))
 }
 
+// trainedBy names the origin of the input format that the job inherits.
+func (r *resolver) trainedBy() string {
+	if r.initial != nil {
+		return FromInitialAdapter
+	}
+	return "the model's training"
+}
+
 // inheritedTemplate applies if all of the job's tasks have the adapter's template, and both the job
 // and the adapter use built-in tasks or both use custom ones.
 func (r *resolver) inheritedTemplate() candidate[string] {
-	if r.initial == nil || r.initial.Task == nil {
+	if r.trained == nil {
 		return candidate[string]{}
 	}
-	trained := r.initial.Task
+	trained := r.trained
 	hasTemplate := job.AllHaveTemplate(r.tasks, dataset.Template(trained.Template))
 	applies := trained.BuiltIn == r.tasks[0].Embedded() && hasTemplate
-	return when(applies, because(trained.Template, FromInitialAdapter))
+	return when(applies, because(trained.Template, r.trainedBy()))
 }
 
 // inheritedWording returns the adapter's source prefix. It gives a task that columns define the rest of
 // the adapter's source too. A task config has its own, and gets the prefix if that was all that it lacked.
 func (r *resolver) inheritedWording() candidate[string] {
-	if r.initial == nil || r.initial.Task == nil || r.initial.Task.Source == "" || r.hasConversations() {
+	if r.trained == nil || r.trained.Source == "" || r.hasConversations() {
 		return candidate[string]{}
 	}
 
-	trained := r.initial.Task.Source
+	trained := r.trained.Source
 	if r.columnTask == nil {
 		prefix, isRest := dataset.PrefixOver(trained, r.tasks[0].Config().Source)
-		return when(isRest, because(prefix, FromInitialAdapter))
+		return when(isRest, because(prefix, r.trainedBy()))
 	}
 
 	prefix, source := dataset.WordedLike(trained, r.TaskConfigs[0].Source)
 	r.TaskConfigs[0].Source = source
-	return because(prefix, FromInitialAdapter)
+	return because(prefix, r.trainedBy())
 }
 
 // inheritedLengths applies if the job has the adapter's built-in task, or if both have tasks of the user.
 // The length of the targets also needs the same column of answers, because it would truncate others.
 func (r *resolver) inheritedLengths() (source, target candidate[int]) {
-	if r.initial == nil || r.initial.Task == nil {
+	if r.trained == nil {
 		return source, target
 	}
 
-	trained, task := r.initial.Task, r.tasks[0]
+	trained, task := r.trained, r.tasks[0]
 	isSame := trained.Name == task.Name() || !trained.BuiltIn && !task.Embedded()
 	hasAnswers := trained.Answer == task.Config().Answer || trained.Source == "" && trained.Name == task.Name()
-	source = when(isSame && trained.MaxSourceLength > 0, because(trained.MaxSourceLength, FromInitialAdapter))
+	source = when(isSame && trained.MaxSourceLength > 0, because(trained.MaxSourceLength, r.trainedBy()))
 	target = when(isSame && hasAnswers && trained.MaxTargetLength > 0,
-		because(trained.MaxTargetLength, FromInitialAdapter))
+		because(trained.MaxTargetLength, r.trainedBy()))
 	return source, target
 }
 
@@ -148,12 +156,12 @@ func (r *resolver) scoresInitial() bool {
 // inheritLabels gives a task the labels of the initial adapter, if its rows have only some of them. A few
 // new rows rarely have every class, and the adapter would otherwise lose its head and those classes.
 // The same holds if only one side names its numbers, unless the user has just chosen those names.
-func inheritLabels(config *dataset.TaskConfig, initial *job.SavedAdapter, choseNames bool) (inherited bool) {
-	if initial == nil || initial.Task == nil || config.LabelVectors {
+func inheritLabels(config *dataset.TaskConfig, trained *job.SavedTask, choseNames bool) (inherited bool) {
+	if trained == nil || config.LabelVectors {
 		return false
 	}
 
-	classes := initial.Task.Classes
+	classes := trained.Classes
 	isNew := func(label dataset.Label) bool {
 		return !slices.ContainsFunc(classes, func(class dataset.Label) bool {
 			isUnnamed := label.Name == label.Data || (class.Name == class.Data && !choseNames)

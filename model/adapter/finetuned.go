@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"os"
 	"path/filepath"
 	"strings"
 
@@ -13,6 +14,12 @@ import (
 // FineTunedFile holds the metadata of a fully fine-tuned or merged model, in its directory. [Read]
 // reads such a directory as an adapter without tensors that fits only that model.
 const FineTunedFile = "dpt_metadata.json"
+
+// IsTrainedModel reports whether dir holds a model that dpt has fine-tuned or merged.
+func IsTrainedModel(dir string) bool {
+	_, err := os.Stat(filepath.Join(dir, FineTunedFile))
+	return err == nil
+}
 
 // ConfigFile marks the directory of a PEFT adapter.
 const ConfigFile = adapterConfig

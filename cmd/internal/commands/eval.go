@@ -135,8 +135,11 @@ func (f *evalOptions) evaluate(ctx context.Context, cmd *cli.Command, std cli.IO
 		return err
 	}
 
-	if err := f.takeModelAsRun(ctx, cmd, std.Err); err != nil {
-		return err
+	// Flags that define a task mean the job that they would train, which may have other labels than the model.
+	if f.task == "" && (f.columns.Text == nil || f.columns.Label+f.columns.Target == "") {
+		if err := f.takeModelAsRun(ctx, cmd, std.Err); err != nil {
+			return err
+		}
 	}
 	tasks, err := f.selectTasks(ctx, cmd, std.Err)
 	if err != nil {

@@ -69,6 +69,14 @@ func TestInputSettingsTravelWithTheAdapter(t *testing.T) {
 			want := losses(first)[len(losses(first))-1].Loss
 			assert.InEpsilon(t, want, losses(second)[0].Loss, 1e-6, "--init")
 
+			if c.name != "target list" { // Without its flag, the list is refused.
+				third := t.TempDir()
+				train("--method lora "+c.again, "--out", third, "--model", merged)
+				assert.InEpsilon(t, want, losses(third)[0].Loss, 1e-5, "train --model")
+				out := cmdtest.MustRun(t, nil, append(strings.Fields("eval --split val "+c.again), "--model", merged)...)
+				assert.InEpsilon(t, want, cmdtest.JSONLines[line](t, out)[0].Loss, 1e-5, "eval with those flags")
+			}
+
 			users := [][]string{{first}, {exported}, {"--model", merged}}
 			if c.again == config {
 				users = append(users, []string{first, "--task", "t.toml"})
@@ -128,6 +136,14 @@ func TestExportsOfADecoderCarryItsWording(t *testing.T) {
 		require.Zero(t, code, log)
 		assert.Contains(t, out, `"source":"`+want+`"`, args)
 	}
+
+	// Labels make it another task, and an adapter that was trained without the prefix does not get it.
+	assert.Contains(t, cmdtest.MustRun(t, nil, strings.Fields("eval --model one-merged --data train.csv "+
+		"--text-column q --label-column a")...), `"accuracy":`)
+	train("--model", "one-merged", "--out", "plain", "--source-prefix=")
+	cmdtest.WriteFile(t, ".", "t.toml", "name = 't'\nsource = '{q}'\nanswer = 'a'")
+	assert.Contains(t, cmdtest.MustRun(t, nil, strings.Fields("predict plain --model one-merged --task t.toml "+
+		"--show-source --q y")...), `"source":"y"`)
 
 	// A merged model is not the base model of the adapters beside it.
 	require.NoError(t, os.CopyFS("served/a", os.DirFS("one-merged")))

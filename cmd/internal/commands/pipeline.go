@@ -40,6 +40,8 @@ type pipelineFlags struct {
 
 	defaults pipeline.Lengths    // defaults is zero until useDefaults sets it.
 	fitted   tokenizer.Tokenizer // fitted, if set, is the base model's tokenizer as training uses it.
+
+	modelKnowsTask bool // modelKnowsTask is set if the model itself was trained on the resolved task.
 }
 
 func (f *pipelineFlags) bind(cmd *cli.Command) {
@@ -85,7 +87,7 @@ func (f *pipelineFlags) takeModelAsRun(ctx context.Context, cmd *cli.Command, st
 	}
 	logger := cli.DefaultLog().Logger(stderr)
 	dir, err := flags.FindModel(ctx, f.model, logger, stderr)
-	if dir == "" || !isTrainedModel(dir) {
+	if dir == "" || !adapter.IsTrainedModel(dir) {
 		return err
 	}
 	if err := model.CheckNoAdapter(dir); err != nil {
@@ -95,11 +97,6 @@ func (f *pipelineFlags) takeModelAsRun(ctx context.Context, cmd *cli.Command, st
 	logger.Info("using the task that the model was trained on, unless --source-prefix is set", "model", f.model)
 	f.adapter = dir
 	return nil
-}
-
-// isTrainedModel reports whether dir holds a model that dpt has fine-tuned or merged.
-func isTrainedModel(dir string) bool {
-	return cli.ExistingFile(filepath.Join(dir, adapter.FineTunedFile)) == nil
 }
 
 // defaultModel selects the adapter's base model unless a model is already chosen.

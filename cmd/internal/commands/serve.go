@@ -167,7 +167,7 @@ func (f *serveOptions) named(ctx context.Context, cmd *cli.Command, stderr io.Wr
 		entries, _ := os.ReadDir(f.adapterDir) // Loading the adapters reports errors.
 		for _, e := range entries {
 			path := adapter.Find(filepath.Join(f.adapterDir, e.Name()))
-			if !isTrainedModel(path) {
+			if !adapter.IsTrainedModel(path) {
 				_ = f.defaultModel(path)
 			}
 		}
