@@ -73,7 +73,8 @@ func TestInputSettingsTravelWithTheAdapter(t *testing.T) {
 				third := t.TempDir()
 				train("--method lora "+c.again, "--out", third, "--model", merged)
 				assert.InEpsilon(t, want, losses(third)[0].Loss, 1e-5, "train --model")
-				out := cmdtest.MustRun(t, nil, append(strings.Fields("eval --split val "+c.again), "--model", merged)...)
+				args := append(strings.Fields("eval --split val "+c.again), "--model", merged)
+				out := cmdtest.MustRun(t, nil, args...)
 				assert.InEpsilon(t, want, cmdtest.JSONLines[line](t, out)[0].Loss, 1e-5, "eval with those flags")
 			}
 
