@@ -245,7 +245,15 @@ func (c Config) loadSplit(
 		return c.loadWholeFile(fsys, file, task)
 	}
 
-	isNoSplit := dataset.SplitOfFile(file) == "" && !task.MarksSplits(fsys, file) && !isDataOf(c.Run, c.Data)
+	isOwn := isDataOf(c.Run, c.Data)
+	if !isOwn {
+		var err error
+		if task, err = task.WithSplitColumnOf(fsys, file); err != nil {
+			return nil, fault.Permanent(fmt.Errorf("%w; omit --split to evaluate all rows of a file", err))
+		}
+	}
+
+	isNoSplit := dataset.SplitOfFile(file) == "" && !task.MarksSplits(fsys, file) && !isOwn
 	if c.Split == "test" && isNoSplit {
 		task, _ = task.WholeFile(fsys, file, "test") // Nothing says that the test rows are elsewhere.
 		return c.read(fsys, task, "test")

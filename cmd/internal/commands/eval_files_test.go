@@ -36,6 +36,9 @@ func TestEvalScoresAndNamesTheFileThatWasMeant(t *testing.T) {
 	} {
 		writeQuestions(t, name, rows)
 	}
+	cmdtest.WriteFile(t, ".", "held.csv", "q,a,phase\nd,x,val\ne,x,test\nf,y,test\n")
+	cmdtest.WriteFile(t, ".", "marked.csv",
+		"q,a,phase\na,x,train\nb,y,train\nc,x,train\nd,x,val\ne,x,test\nf,y,test\n")
 	const columns = " --text-column q --target-column a --max-target-length 2"
 	cmdtest.MustRun(t, nil, append(strings.Fields("train --data shop_train.csv --out run --steps 1 --batch-size 1 "+
 		"--prompt-length 2 --threads 1"+columns), "--model", cmdtest.ModelDir)...)
@@ -58,6 +61,11 @@ func TestEvalScoresAndNamesTheFileThatWasMeant(t *testing.T) {
 		"bare --data other --split test":          "8 of test.csv",
 		"run --data other/rows.csv --split test":  "9 of rows.csv",
 		"rows --data other/rows.csv --split test": "8 of test.csv",
+		"run --data held.csv --split test":        "2 of held.csv",
+		"run --data marked.csv":                   "6 of marked.csv",
+		"run --data marked.csv --split test":      "2 of marked.csv",
+		"bare --data marked.csv --split train":    "3 of marked.csv",
+		"rows --data marked.csv --split val":      "1 of marked.csv",
 
 		"peft.safetensors --data shop_train.csv" + columns: "12 of shop_train.csv",
 		"--data train.csv" + columns:                       "7 of train.csv",
