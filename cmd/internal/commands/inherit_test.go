@@ -146,6 +146,13 @@ func TestExportsOfADecoderCarryItsWording(t *testing.T) {
 	assert.Contains(t, cmdtest.MustRun(t, nil, strings.Fields("predict plain --model one-merged --task t.toml "+
 		"--show-source --q y")...), `"source":"y"`)
 
+	// A run that has begun without the model's prefix stays the same job.
+	cmdtest.WriteFile(t, ".", "val.csv", "q,a\nh,i\n")
+	const begun = "train --model one-merged --task t.toml --method lora --steps 1 --batch-size 1 --threads 1 " +
+		"--eval-every -1 --max-target-length 2 --out begun"
+	cmdtest.MustRun(t, nil, strings.Fields(begun+" --source-prefix=")...)
+	cmdtest.MustRun(t, nil, strings.Fields(begun)...)
+
 	// A merged model is not the base model of the adapters beside it.
 	require.NoError(t, os.CopyFS("served/a", os.DirFS("one-merged")))
 	require.NoError(t, os.CopyFS("served/b", os.DirFS("one/adapter")))
