@@ -154,7 +154,7 @@ def chat():
 def replies():
     write_lines("train.jsonl", map(json.dumps, experiments.disfl(DATA)["train"][:2]))
     run(DPT, "train", f"--model={SMOLLM}", "--data=train.jsonl", *experiments.COLUMNS.split(), "--method=lora",
-        "--steps=6", "--batch-size=2", "--eval-every=-1", "--quiet", "--out=lora")
+        "--source-prefix=Rewrite: ", "--steps=6", "--batch-size=2", "--eval-every=-1", "--quiet", "--out=lora")
     script("parity/check_replies.py", DPT, OLLAMA, "lora", "train.jsonl", LLAMA_SERVER)
 
 

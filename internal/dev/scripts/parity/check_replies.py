@@ -5,7 +5,8 @@ Usage: check_replies.py DPT OLLAMA RUN JSONL [LLAMA_SERVER]
 
 RUN is the output directory of dpt train. The requests are the first 30 rows of JSONL: their
 messages up to the last reply, or else the task's text column. Each loader gets only the messages
-and a limit on the length, so the exports must supply everything else.
+and a limit on the length, so the exports must supply everything else. Only Transformers also gets
+the task's wording, such as a source prefix, because a merged model leaves that to its user's code.
 """
 
 import contextlib
@@ -13,6 +14,7 @@ import json
 import os
 import pathlib
 import socket
+import string
 import subprocess
 import sys
 import tempfile
@@ -103,17 +105,26 @@ def in_llama_cpp(server, work, requests):
 
 
 def read_requests(run, path):
+    """Returns the requests as a server takes them, and in the task's wording."""
     with safetensors.safe_open(run / "adapter.safetensors", "pt") as f:
         task = json.loads(f.metadata()["tasks"])[0]
     rows = [json.loads(line) for line in pathlib.Path(path).read_text().splitlines()[:ROWS]]
     if "messages" in task:
-        return [row[task["messages"]][:-1] for row in rows]
-    return [[dict(role="user", content=task["source"].format(**row))] for row in rows]
+        requests = [row[task["messages"]][:-1] for row in rows]
+        return requests, requests
+
+    def messages(template):
+        return [[dict(role="user", content=template.format(**row))] for row in rows]
+
+    # A server applies the wording itself, unless that has several fields.
+    worded = messages(task["source"])
+    fields = {field for _, field, _, _ in string.Formatter().parse(task["source"]) if field}
+    return messages("{" + fields.pop() + "}") if len(fields) == 1 else worded, worded
 
 
 def main(dpt, ollama, run, path, llama_server=None):
     run = pathlib.Path(run).resolve()
-    requests = read_requests(run, path)
+    requests, worded = read_requests(run, path)
     want = list(in_dpt(dpt, run, requests))
 
     failed = False
@@ -121,7 +132,7 @@ def main(dpt, ollama, run, path, llama_server=None):
         work = pathlib.Path(work)
         subprocess.run([dpt, "export", run, "--format", "merged", "--out", work / "merged"], check=True)
         subprocess.run([dpt, "export", run, "--out", work / "tuned.gguf"], check=True)
-        loaders = {"Transformers": in_transformers(work / "merged", requests),
+        loaders = {"Transformers": in_transformers(work / "merged", worded),
                    "Ollama": in_ollama(ollama, work, requests)}
         if llama_server:
             loaders["llama.cpp"] = in_llama_cpp(llama_server, work, requests)
