@@ -4,15 +4,20 @@ import (
 	"slices"
 
 	"github.com/dptune/dpt/allreduce/fixed"
+	"github.com/dptune/dpt/coordinator/ids"
 )
 
 // keptSum is the sum of the gradients of one call of an engine, as the cache holds it. A retry can use it if its
 // shard has all of those micro-batches, which the leader prefers.
-//
-// Only a long call keeps its sum. The copy would slow every short one by more than a failure costs it.
 type keptSum struct {
 	gradient *fixed.Accumulator
 	members  []contributionKey
+}
+
+// keepsSum reports whether the current call is long, and the cache can hold its sum. The copy would slow every
+// short call by more than a failure costs it.
+func (t *trainer) keepsSum() bool {
+	return t.work.longCall && 8*len(t.acc.Words()) <= maxCacheBytes && t.stateDigest() != ids.Digest{}
 }
 
 // putSum stores the contributions of a call that the engine has summed, either all of them or none.
