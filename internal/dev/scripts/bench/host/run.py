@@ -11,6 +11,7 @@ import dataclasses
 import json
 import os
 import pathlib
+import shutil
 import subprocess
 import tempfile
 from collections.abc import Callable
@@ -37,7 +38,7 @@ class Job:
 
 
 def training(title: str, steps: int, flags: str) -> Job:
-    return Job(title, steps, lambda n: f"train {flags} --gpus=1 --steps={n} --eval-every=-1 --out=run --overwrite")
+    return Job(title, steps, lambda n: f"train {flags} --gpus=1 --steps={n} --eval-every=-1 --out=run")
 
 
 def generation(batches: int) -> str:
@@ -89,6 +90,7 @@ def downloads(program: pathlib.Path, arguments: str, data: pathlib.Path) -> list
     driver = str(pathlib.Path("null.so").resolve())
     environment = os.environ | dict(DPT_LIBCUDA=driver, DPT_LIBCUBLASLT=driver, NULLCUDA_LOG="totals")
     command = [str(program), *(word.format(data=data) for word in arguments.split())]
+    shutil.rmtree("run", ignore_errors=True)  # A baseline cannot overwrite the run of a later version.
     done = subprocess.run(command, env=environment, capture_output=True, text=True)
     if done.returncode != 0:
         raise SystemExit(f"{' '.join(command)} failed:\n{done.stderr[-2000:]}")
