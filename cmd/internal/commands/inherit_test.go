@@ -87,7 +87,11 @@ func TestInputSettingsTravelWithTheAdapter(t *testing.T) {
 			for _, args := range users {
 				args = append(args, "--data", "val.jsonl")
 				scored := cmdtest.JSONLines[line](t, cmdtest.MustRun(t, nil, append([]string{"eval"}, args...)...))
-				assert.InEpsilon(t, want, scored[0].Loss, 1e-5, "eval %s", args)
+				tolerance := 1e-6
+				if args[0] == "--model" { // Merging rounds the weights.
+					tolerance = 1e-5
+				}
+				assert.InEpsilon(t, want, scored[0].Loss, tolerance, "eval %s", args)
 
 				predicted := cmdtest.MustRun(t, nil, append([]string{"predict", "--show-source"}, args...)...)
 				assert.Contains(t, predicted, `"source":"`+c.source+`"`, args)
