@@ -118,9 +118,12 @@ func (f *exportOptions) run(ctx context.Context, cmd *cli.Command, stderr io.Wri
 // measureSources adds adapter.LongSourcesKey to the adapter at path, if it lacks that and is in a run's
 // directory.
 func measureSources(path string, saved adapter.File) error {
+	if _, known := saved.LongSources(); known || !saved.Mergeable() {
+		return nil
+	}
 	dir := runDirOf(path)
 	r, _ := run.Open(dir) // An adapter need not be in a run's directory.
-	if _, known := saved.LongSources(); known || !saved.Mergeable() || r == nil || r.Settings == nil {
+	if r == nil || r.Settings == nil {
 		return nil
 	}
 
