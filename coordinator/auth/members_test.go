@@ -10,8 +10,6 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/coordpb"
@@ -62,9 +60,20 @@ func TestManyWatchersShareANewConnection(t *testing.T) {
 
 func TestFirstRequestOfAMemberMayBeLarge(t *testing.T) {
 	j := startJoinable(t)
-	jobs := coordpb.NewJobServiceClient(j.connectAs(j.mustJoin(j.create(time.Hour))))
+	member := j.mustJoin(j.create(time.Hour))
+
+	// Until the job runs, the coordinator answers Unavailable, as it does to a request that it will not read.
+	updates, err := coordpb.NewJobServiceClient(j.connectAs(member)).Watch(t.Context(), &coordpb.WatchJob{})
+	require.NoError(t, err)
+	for running := false; !running; {
+		update, err := updates.Recv()
+		require.NoError(t, err)
+		running = update.GetJob().GetStatus() == coordpb.StatusRunning
+	}
+
+	jobs := coordpb.NewJobServiceClient(j.connectAs(member))
 	stream, err := jobs.ReadFile(t.Context(), &coordpb.ReadJobFile{Path: strings.Repeat("x", 200<<10)})
 	require.NoError(t, err)
 	_, err = stream.Recv()
-	assert.NotEqual(t, codes.Unavailable, status.Code(err), "the request should be read")
+	assert.ErrorContains(t, err, "the job has saved no trained adapter yet", "the request should be read")
 }
