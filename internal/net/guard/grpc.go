@@ -17,15 +17,6 @@ import (
 // maxHeaders bounds a call's headers, in bytes.
 const maxHeaders = 8 << 10
 
-// buffers holds received frames. gRPC's default pool can use four times a frame's size.
-var buffers = func() mem.BufferPool {
-	pool, err := mem.NewBinaryTieredBufferPool(8, 9, 10, 11, 12, 13, 14, 15, 16, 18, 20)
-	if err != nil {
-		panic(err)
-	}
-	return pool
-}()
-
 // ServerOptions returns the options that a gRPC server on a Listener needs to limit pending
 // connections and header sizes. If trusts is not nil, it selects the calls whose first message may have
 // any size. Their connections are admitted before it is read.
@@ -40,7 +31,8 @@ func ServerOptions(trusts func(ctx context.Context, method string) bool) []grpc.
 		grpc.MaxHeaderListSize(maxHeaders),
 		grpc.InTapHandle(admit),
 		grpc.ReadBufferSize(0), // Conn buffers reads.
-		experimental.BufferPool(buffers),
+		// Without this, a server would keep the pool that package dial has replaced.
+		experimental.BufferPool(mem.DefaultBufferPool()),
 	}
 }
 
