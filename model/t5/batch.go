@@ -1,6 +1,8 @@
 package t5
 
 import (
+	"slices"
+
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/nn"
@@ -73,21 +75,22 @@ func (b *batchBuilder) deduplicate(ids []int32, c int) (distinct, place engine.I
 	}
 
 	b.distinct = b.distinct[:0]
-	b.place = b.place[:0]
 	for r := range c {
 		b.distinct = append(b.distinct, ^int32(r))
 	}
 
-	for _, id := range ids {
+	b.place = slices.Grow(b.place[:0], len(ids))[:len(ids)]
+	places, slots := b.place, b.slot
+	for i, id := range ids {
 		if id < 0 {
-			b.place = append(b.place, ^id)
+			places[i] = ^id
 			continue
 		}
-		if b.slot[id] < 0 {
-			b.slot[id] = int32(len(b.distinct))
+		if slots[id] < 0 {
+			slots[id] = int32(len(b.distinct))
 			b.distinct = append(b.distinct, id)
 		}
-		b.place = append(b.place, b.slot[id])
+		places[i] = slots[id]
 	}
 
 	for _, id := range b.distinct[c:] {

@@ -3,6 +3,7 @@
 package driver
 
 // #include <cuda.h>
+// #include <stdlib.h>
 // #include "gpu.h"
 import "C"
 
@@ -32,8 +33,8 @@ type Device struct {
 	context cu.CUContext
 	stream  cu.Stream
 
-	mu      sync.Mutex // guards what follows
-	gpu     C.gpu
+	mu      sync.Mutex      // guards what follows
+	gpu     *C.gpu          // in C's memory, which cgo need not scan at every launch
 	memory  map[Pointer]int // the bytes of each allocation
 	modules []cu.Module
 	kernels map[string]*kernel
@@ -100,6 +101,9 @@ func Open(index int) (*Device, error) {
 	}
 
 	d := &Device{memory: map[Pointer]int{}, kernels: map[string]*kernel{}}
+	d.gpu = (*C.gpu)(C.calloc(1, C.sizeof_gpu))
+	runtime.AddCleanup(d, func(p unsafe.Pointer) { C.free(p) }, unsafe.Pointer(d.gpu))
+
 	d.device, err = cu.GetDevice(index)
 	if err != nil {
 		return nil, fmt.Errorf("open GPU %d: %w", index, known(err))
@@ -202,7 +206,7 @@ func (d *Device) prepare() error {
 		if err != nil {
 			return err
 		}
-		return check(C.gpu_open(&d.gpu, handle(d.context), handle(d.stream)))
+		return check(C.gpu_open(d.gpu, handle(d.context), handle(d.stream)))
 	})
 }
 
@@ -241,7 +245,7 @@ func (d *Device) close() error {
 	d.closed = true
 	connection.devices--
 	err := d.do(func() error {
-		C.gpu_close(&d.gpu)
+		C.gpu_close(d.gpu)
 		var failed []error
 		for p := range d.memory {
 			failed = append(failed, cu.MemFree(cu.DevicePtr(p)))

@@ -57,7 +57,7 @@ func (d *Device) Launch(name string, grid Grid, threads, shared int, args unsafe
 	k, err := d.kernel(name, shared)
 	if err == nil {
 		d.last = name
-		err = check(C.gpu_launch(&d.gpu, k.function, C.uint(max(grid.X, 1)), C.uint(max(grid.Y, 1)),
+		err = check(C.gpu_launch(d.gpu, k.function, C.uint(max(grid.X, 1)), C.uint(max(grid.Y, 1)),
 			C.uint(max(grid.Z, 1)), C.uint(threads), C.uint(shared), (*C.char)(args), C.size_t(size)))
 	}
 
@@ -92,7 +92,7 @@ func (d *Device) kernel(name string, shared int) (*kernel, error) {
 	}
 
 	if shared > k.shared {
-		if err := check(C.gpu_share(&d.gpu, k.function, C.int(shared))); err != nil {
+		if err := check(C.gpu_share(d.gpu, k.function, C.int(shared))); err != nil {
 			return nil, err
 		}
 		k.shared = shared

@@ -52,7 +52,7 @@ func (d *Device) startLt(libraries []ltLibrary) (*Lt, error) {
 		}
 		var reason [512]C.char
 		var status C.int
-		if lt := C.lt_open(&d.gpu, l.handle, &status, &reason[0], C.size_t(len(reason))); lt != nil {
+		if lt := C.lt_open(d.gpu, l.handle, &status, &reason[0], C.size_t(len(reason))); lt != nil {
 			return &Lt{d: d, lt: lt, version: version}, nil
 		}
 		if status == C.LT_ALLOC_FAILED {
@@ -90,7 +90,7 @@ func (l *Lt) Close() {
 	l.d.Release(l.workspace)
 	l.d.mu.Lock()
 	defer l.d.mu.Unlock()
-	C.lt_close(&l.d.gpu, l.lt)
+	C.lt_close(l.d.gpu, l.lt)
 }
 
 // Algorithms returns the heuristically fastest algorithms that fit in the workspace and do not use
@@ -101,7 +101,7 @@ func (l *Lt) Algorithms(p LtMatmul) ([]LtAlgorithm, error) {
 	var found [C.LT_LIMIT]LtAlgorithm
 	var count C.int
 	c := p.c()
-	status := C.lt_algorithms(&l.d.gpu, l.lt, &c, (*C.lt_algorithm)(unsafe.Pointer(&found)), C.LT_LIMIT, &count)
+	status := C.lt_algorithms(l.d.gpu, l.lt, &c, (*C.lt_algorithm)(unsafe.Pointer(&found)), C.LT_LIMIT, &count)
 	if status != 0 && status != C.LT_NOT_SUPPORTED {
 		return nil, l.error(p, status)
 	}
@@ -120,7 +120,7 @@ func (l *Lt) Multiply(p LtMatmul, a *LtAlgorithm, y, x, w Pointer) error {
 
 	l.d.usedLt = true
 	c := p.c()
-	status := C.lt_multiply(&l.d.gpu, l.lt, &c, (*C.lt_algorithm)(unsafe.Pointer(a)),
+	status := C.lt_multiply(l.d.gpu, l.lt, &c, (*C.lt_algorithm)(unsafe.Pointer(a)),
 		C.uint64_t(y), C.uint64_t(x), C.uint64_t(w))
 	if status != 0 {
 		return l.error(p, status)

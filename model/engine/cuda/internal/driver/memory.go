@@ -125,7 +125,7 @@ func (d *Device) Upload(dst Pointer, src unsafe.Pointer, n int) {
 	if n == 0 || d.err != nil {
 		return
 	}
-	if err := check(C.gpu_upload(&d.gpu, C.uint64_t(dst), (*C.char)(src), C.size_t(n))); err != nil {
+	if err := check(C.gpu_upload(d.gpu, C.uint64_t(dst), (*C.char)(src), C.size_t(n))); err != nil {
 		d.err = fmt.Errorf("copy %d bytes to the GPU: %w", n, err)
 	}
 }
@@ -136,7 +136,7 @@ func (d *Device) Download(dst unsafe.Pointer, src Pointer, n int) error {
 	if d.Err() != nil {
 		return d.Synchronize()
 	}
-	failed := check(C.gpu_download(&d.gpu, (*C.char)(dst), C.uint64_t(src), C.size_t(n)))
+	failed := check(C.gpu_download(d.gpu, (*C.char)(dst), C.uint64_t(src), C.size_t(n)))
 	if failed == nil {
 		return nil
 	}
