@@ -17,7 +17,7 @@ type keptSum struct {
 // keepsSum reports whether the current call is long, and the cache can hold its sum. The copy would slow every
 // short call by more than a failure costs it.
 func (t *trainer) keepsSum() bool {
-	return t.work.longCall && 8*len(t.acc.Words()) <= maxCacheBytes && t.stateDigest() != ids.Digest{}
+	return t.work.longCall && sumBytes(t.acc) <= maxCacheBytes && t.stateDigest() != ids.Digest{}
 }
 
 // putSum stores the contributions of a call that the engine has summed, either all of them or none.
@@ -29,8 +29,7 @@ func (cache *contributionCache) putSum(keys []contributionKey, list []*contribut
 
 	cache.mu.Lock()
 	defer cache.mu.Unlock()
-	carrier := contribution{earlier: sum.gradient}
-	if !cache.makeRoom(keys[0], carrier.bytes()) || slices.ContainsFunc(keys, cache.has) {
+	if !cache.makeRoom(keys[0], sumBytes(sum.gradient)) || slices.ContainsFunc(keys, cache.has) {
 		return
 	}
 

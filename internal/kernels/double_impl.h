@@ -2,6 +2,7 @@
 // float64, so fusing does not change the result.
 
 typedef double vd __attribute__((vector_size(4 * VL)));
+typedef double vd_mem __attribute__((vector_size(4 * VL), aligned(8), may_alias));
 
 typedef float half_vector __attribute__((vector_size(2 * VL), aligned(4), may_alias));
 
@@ -84,15 +85,14 @@ enum { FLOAT64_ROWS = 4, FLOAT64_LANES = VL / 2 };
 INLINE void float64_tile(double *c, const double *a, long row_stride, long col_stride, const double *b, long depth,
                          long n) {
 	enum { M = FLOAT64_ROWS, N = 2 };
-	typedef double unaligned __attribute__((vector_size(4 * VL), aligned(8), may_alias));
 	vd sums[M][N] = {0};
 	for (; depth > 0; depth--, a += col_stride, b += n) {
 		EACH_SUM(M, N) {
-			vd product = a[i * row_stride] * *(const unaligned *)(b + j * FLOAT64_LANES);
+			vd product = a[i * row_stride] * *(const vd_mem *)(b + j * FLOAT64_LANES);
 			sums[i][j] += product;
 		}
 	}
-	EACH_SUM(M, N) *(unaligned *)(c + i * n + j * FLOAT64_LANES) = sums[i][j];
+	EACH_SUM(M, N) *(vd_mem *)(c + i * n + j * FLOAT64_LANES) = sums[i][j];
 }
 
 static void matmul_float64(double *c, const double *a, long row_stride, long col_stride, const double *b, long m,

@@ -1,7 +1,6 @@
 // This is Orthogonalize of host.go; jacobi.go explains the arithmetic. Each lane of a vector holds another
 // matrix, because the sums within one matrix have a fixed order.
 
-typedef double matrix_lanes __attribute__((vector_size(4 * VL), aligned(8), may_alias));
 typedef int64_t matrix_mask __attribute__((vector_size(4 * VL)));
 
 INLINE vd choose(matrix_mask m, vd yes, vd no) { return (vd)(((matrix_mask)yes & m) | ((matrix_mask)no & ~m)); }
@@ -20,7 +19,7 @@ INLINE vd square_roots(vd x) {
 }
 
 // rotate_rows reports whether any lane needed a rotation. The others keep their bits.
-INLINE bool rotate_rows(matrix_lanes *x, matrix_lanes *y, long cols, long n) {
+INLINE bool rotate_rows(vd_mem *x, vd_mem *y, long cols, long n) {
 	vd xx = {}, yy = {}, xy = {};
 	for (long i = 0; i < n; i++) {
 		vd a = x[i], b = y[i], aa = a * a, bb = b * b, ab = a * b;
@@ -47,7 +46,7 @@ INLINE bool rotate_rows(matrix_lanes *x, matrix_lanes *y, long cols, long n) {
 
 // The pairs with the same p+q have no row in common. Taking them together gives the result of the order by p
 // and then q, and lets the CPU overlap their divisions and square roots.
-static bool sweep_rows(matrix_lanes *a, long rows, long cols, long n) {
+static bool sweep_rows(vd_mem *a, long rows, long cols, long n) {
 	bool rotated = false;
 	for (long sum = 1; sum <= 2 * rows - 3; sum++)
 		for (long p = sum < rows ? 0 : sum - rows + 1; p < sum - p; p++)
@@ -64,7 +63,7 @@ static void orthogonalize(double *stack, long count, long rows, long cols, long 
 			for (long i = 0; i < size; i++) scratch[i * FLOAT64_LANES + l] = l < count ? stack[l * size + i] : 0;
 
 		for (int sweep = 0; sweep < DPT_JACOBI_SWEEPS; sweep++)
-			if (!sweep_rows((matrix_lanes *)scratch, rows, cols, n)) break;
+			if (!sweep_rows((vd_mem *)scratch, rows, cols, n)) break;
 
 		for (long l = 0; l < min(count, FLOAT64_LANES); l++)
 			for (long i = 0; i < size; i++) stack[l * size + i] = scratch[i * FLOAT64_LANES + l];

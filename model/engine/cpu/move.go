@@ -137,7 +137,9 @@ func (e *moveOps) EmbedBackward(dprompt, dx engine.Tensor, ids engine.Index) {
 	x := ids.(*index)
 	check.EmbedBackward(dprompt, dx, x.ids)
 
-	e.reserve(4 * embedCols * dprompt.Rows())
+	if mat(dprompt).dt != f32 { // The kernel sums float32 in place.
+		e.reserve(4 * embedCols * dprompt.Rows())
+	}
 	t := &e.embed
 	t.e = e.executor
 	t.cols = dprompt.Cols()
