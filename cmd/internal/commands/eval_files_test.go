@@ -37,6 +37,8 @@ func TestEvalScoresAndNamesTheFileThatWasMeant(t *testing.T) {
 		writeQuestions(t, name, rows)
 	}
 	cmdtest.WriteFile(t, ".", "held.csv", "q,a,phase\nd,x,val\ne,x,test\nf,y,test\n")
+	cmdtest.WriteFile(t, ".", "single.csv", "q,a,split\nd,x,val\ne,x,val\n")
+	cmdtest.WriteFile(t, ".", "typo.csv", "q,a,split\nd,x,train\ne,x,tset\n")
 	cmdtest.WriteFile(t, ".", "marked.csv",
 		"q,a,phase\na,x,train\nb,y,train\nc,x,train\nd,x,val\ne,x,test\nf,y,test\n")
 	const columns = " --text-column q --target-column a --max-target-length 2"
@@ -62,6 +64,7 @@ func TestEvalScoresAndNamesTheFileThatWasMeant(t *testing.T) {
 		"run --data other/rows.csv --split test":  "9 of rows.csv",
 		"rows --data other/rows.csv --split test": "8 of test.csv",
 		"run --data held.csv --split test":        "2 of held.csv",
+		"run --data single.csv --split val":       "2 of single.csv",
 		"run --data marked.csv":                   "6 of marked.csv",
 		"run --data marked.csv --split test":      "2 of marked.csv",
 		"bare --data marked.csv --split train":    "3 of marked.csv",
@@ -82,6 +85,14 @@ func TestEvalScoresAndNamesTheFileThatWasMeant(t *testing.T) {
 		assert.Equal(t, want, fmt.Sprint(got.Examples, " of ", filepath.Base(got.Files[0])), args)
 	}
 	assert.Contains(t, cmdtest.MustRun(t, nil, "predict", "run", ".", "--show-source"), "shop_test.csv 2")
+
+	for file, want := range map[string]string{
+		"single.csv": "has no examples of split test", "typo.csv": "remove the column to treat all rows alike",
+	} {
+		code, _, stderr := cmdtest.Run(t, nil, "eval", "run", "--data", file, "--split", "test")
+		assert.NotZero(t, code, file)
+		assert.Contains(t, stderr, want)
+	}
 
 	// Without its run or its training file, nothing says which data set is the adapter's.
 	require.NoError(t, os.Remove("copy/shop_train.csv"))
