@@ -157,6 +157,23 @@ func TestExportsOfADecoderCarryItsWording(t *testing.T) {
 	cmdtest.MustRun(t, nil, strings.Fields(begun+" --source-prefix=")...)
 	cmdtest.MustRun(t, nil, strings.Fields(begun)...)
 
+	// So does a sweep of an earlier release, whose runs had no prefix without choosing that.
+	const sweep = "sweep --model one-merged --task t.toml --methods lora --seeds 1 --steps 1 --batch-size 1 " +
+		"--threads 1 --max-target-length 2 --out swept"
+	cmdtest.MustRun(t, nil, strings.Fields(sweep+" --source-prefix=")...)
+	stored, _ := filepath.Glob("swept/runs/*/job.json")
+	require.Len(t, stored, 1)
+	earlier, err := run.Open(filepath.Dir(stored[0]))
+	require.NoError(t, err)
+	earlier.Settings.Format = 10
+	delete(earlier.Choices, "source-prefix")
+	encoded, err := json.Marshal(earlier)
+	require.NoError(t, err)
+	cmdtest.WriteFile(t, ".", stored[0], string(encoded))
+	cmdtest.MustRun(t, nil, strings.Fields(sweep)...)
+	repeated, _ := filepath.Glob("swept/runs/*/job.json")
+	assert.Equal(t, stored, repeated)
+
 	// A merged model is not the base model of the adapters beside it.
 	require.NoError(t, os.CopyFS("served/a", os.DirFS("one-merged")))
 	require.NoError(t, os.CopyFS("served/b", os.DirFS("one/adapter")))
