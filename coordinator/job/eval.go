@@ -193,8 +193,8 @@ func (s *EvalSet) sample(n int) *EvalSet {
 // UntunedTemplate returns the template of the untuned baseline of a job that trains with the given
 // one. Published checkpoints know T5's formats, so any other template would understate the
 // baseline.
-func UntunedTemplate(tasks []dataset.Task, trained dataset.Template) dataset.Template {
-	if trained != dataset.Record && AllHaveTemplate(tasks, dataset.T5) {
+func (s Settings) UntunedTemplate(tasks []dataset.Task, trained dataset.Template) dataset.Template {
+	if !s.ContinuesModel && trained != dataset.Record && AllHaveTemplate(tasks, dataset.T5) {
 		return dataset.T5
 	}
 	return trained
@@ -204,7 +204,7 @@ func UntunedTemplate(tasks []dataset.Task, trained dataset.Template) dataset.Tem
 // empty. A head's input is usually bare text, from which the untuned model could not infer the
 // task.
 func (s Settings) UntunedInstruction(tasks []dataset.Task, template dataset.Template) string {
-	if !s.LinearHead(tasks) || template == dataset.T5 || !ranksCheaply(tasks[0]) {
+	if s.ContinuesModel || !s.LinearHead(tasks) || template == dataset.T5 || !ranksCheaply(tasks[0]) {
 		return ""
 	}
 	return "Is the following text " + strings.Join(tasks[0].Labels(template), " or ") + "? "
@@ -217,7 +217,7 @@ func ranksCheaply(task dataset.Task) bool {
 
 // loadUntuned returns the input of the untuned baseline, which has no head, or nil.
 func (j *Job) loadUntuned(t *training, s Settings, logger *slog.Logger) (*EvalSet, error) {
-	template := UntunedTemplate(j.Tasks, t.template)
+	template := s.UntunedTemplate(j.Tasks, t.template)
 	task := j.Tasks[0]
 	switch {
 	case !t.linearHead && template == t.template:

@@ -86,6 +86,9 @@ type Settings struct {
 	MetricForBest string `json:",omitempty"`
 	// EvalUntuned also evaluates the model without an adapter, as a baseline.
 	EvalUntuned bool `json:",omitempty"`
+	// ContinuesModel is set if the job has the task and the input format of its fine-tuned or merged model.
+	// That baseline then has the same format.
+	ContinuesModel bool `json:",omitempty"`
 	// SkipUntuned leaves that baseline to another run of a sweep. The other evaluations are scheduled as
 	// if it ran, because they can stop the job early and so affect its result.
 	SkipUntuned bool `json:",omitempty"`

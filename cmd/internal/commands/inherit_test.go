@@ -78,6 +78,14 @@ func TestInputSettingsTravelWithTheAdapter(t *testing.T) {
 				assert.InEpsilon(t, want, cmdtest.JSONLines[line](t, out)[0].Loss, 1e-5, "eval with those flags")
 			}
 
+			if c.again == labels { // A new head must not put a question before the model's own format.
+				headed := t.TempDir()
+				train("--method lora --head linear "+c.again, "--out", headed, "--model", merged)
+				r, err := run.Open(headed)
+				require.NoError(t, err)
+				assert.InEpsilon(t, want, r.UntunedEvaluation.Loss, 1e-5, "the untuned model")
+			}
+
 			users := [][]string{{first}, {exported}, {"--model", merged}}
 			if c.again == config {
 				users = append(users, []string{first, "--task", "t.toml"})

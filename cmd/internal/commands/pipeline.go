@@ -40,8 +40,6 @@ type pipelineFlags struct {
 
 	defaults pipeline.Lengths    // defaults is zero until useDefaults sets it.
 	fitted   tokenizer.Tokenizer // fitted, if set, is the base model's tokenizer as training uses it.
-
-	modelKnowsTask bool // modelKnowsTask is set if the model itself was trained on the resolved task.
 }
 
 func (f *pipelineFlags) bind(cmd *cli.Command) {

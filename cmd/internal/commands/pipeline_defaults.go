@@ -84,7 +84,6 @@ func (f *pipelineFlags) resolve(
 	if err != nil {
 		return job.Settings{}, flags.NameInError(err)
 	}
-	f.modelKnowsTask = resolved.ContinuesModel
 	s := resolved.Settings
 	s.Data, err = loader.FindData(ctx, s.Data, s.TaskNames())
 	return s, err
@@ -179,16 +178,12 @@ func (r trainingRecord) templateFor(tasks []dataset.Task, chosen string) dataset
 
 // formatOf returns the template with which a job's tasks are given to the model, and a text to put
 // before each source. known is the result of templateFor. A base model gets the format of the job's
-// untuned baseline, unless it was trained on the task. An adapter gets that of the job, with a warning
-// if that is only a guess.
+// untuned baseline. An adapter gets that of the job, with a warning if that is only a guess.
 func (f *pipelineFlags) formatOf(
 	s job.Settings, tasks []dataset.Task, known dataset.Template, logger *slog.Logger,
 ) (template dataset.Template, instruction string) {
-	if f.modelKnowsTask {
-		return cmp.Or(known, dataset.Template(s.Template)), ""
-	}
 	if f.adapter == "" {
-		template = cmp.Or(known, job.UntunedTemplate(tasks, dataset.Template(s.Template)))
+		template = cmp.Or(known, s.UntunedTemplate(tasks, dataset.Template(s.Template)))
 		return template, s.UntunedInstruction(tasks, template)
 	}
 
