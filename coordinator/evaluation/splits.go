@@ -248,7 +248,7 @@ func (c Config) loadSplit(
 	isOwn := isDataOf(c.Run, c.Data)
 	if !isOwn {
 		var err error
-		if task, err = task.WithSplitColumnOf(fsys, file); err != nil {
+		if task, err = task.WithSplitColumnOf(fsys, file, c.Split); err != nil {
 			return nil, fault.Permanent(fmt.Errorf("%w; omit --split to evaluate all rows of a file", err))
 		}
 	}

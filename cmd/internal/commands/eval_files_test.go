@@ -29,6 +29,7 @@ func TestEvalScoresAndNamesTheFileThatWasMeant(t *testing.T) {
 	t.Chdir(t.TempDir())
 	require.NoError(t, os.Mkdir("copy", 0o700))
 	require.NoError(t, os.Mkdir("other", 0o700))
+	require.NoError(t, os.Mkdir("parts", 0o700))
 	for name, rows := range map[string]int{
 		"shop_train.csv": 12, "shop_dev.csv": 2, "shop_test.csv": 3, "train.csv": 7, "val.csv": 4, "test.csv": 5,
 		"copy/shop_train.csv": 2, "copy/shop_test.csv": 6, "copy/test.csv": 2, "other/test.csv": 8,
@@ -38,6 +39,9 @@ func TestEvalScoresAndNamesTheFileThatWasMeant(t *testing.T) {
 	}
 	cmdtest.WriteFile(t, ".", "held.csv", "q,a,phase\nd,x,val\ne,x,test\nf,y,test\n")
 	cmdtest.WriteFile(t, ".", "single.csv", "q,a,split\nd,x,val\ne,x,val\n")
+	cmdtest.WriteFile(t, ".", "seen.csv", "q,a,split\nd,x,train\ne,x,train\n")
+	cmdtest.WriteFile(t, ".", "parts/train.csv", "q,a,split\nd,x,train\ne,x,train\n")
+	cmdtest.WriteFile(t, ".", "parts/test.csv", "q,a,split\nf,x,test\n")
 	cmdtest.WriteFile(t, ".", "typo.csv", "q,a,split\nd,x,train\ne,x,tset\n")
 	cmdtest.WriteFile(t, ".", "marked.csv",
 		"q,a,phase\na,x,train\nb,y,train\nc,x,train\nd,x,val\ne,x,test\nf,y,test\n")
@@ -65,6 +69,7 @@ func TestEvalScoresAndNamesTheFileThatWasMeant(t *testing.T) {
 		"rows --data other/rows.csv --split test": "8 of test.csv",
 		"run --data held.csv --split test":        "2 of held.csv",
 		"run --data single.csv --split val":       "2 of single.csv",
+		"run --data parts/train.csv --split test": "1 of test.csv",
 		"run --data marked.csv":                   "6 of marked.csv",
 		"run --data marked.csv --split test":      "2 of marked.csv",
 		"bare --data marked.csv --split train":    "3 of marked.csv",
@@ -72,6 +77,7 @@ func TestEvalScoresAndNamesTheFileThatWasMeant(t *testing.T) {
 
 		"peft.safetensors --data shop_train.csv" + columns: "12 of shop_train.csv",
 		"--data train.csv" + columns:                       "7 of train.csv",
+		"--data single.csv --split val" + columns:          "2 of single.csv",
 		"--data test.csv" + columns:                        "5 of test.csv",
 		"--data train.csv --split val" + columns:           "4 of val.csv",
 		"--data shop_train.csv --split test" + columns:     "3 of shop_test.csv",
@@ -87,7 +93,9 @@ func TestEvalScoresAndNamesTheFileThatWasMeant(t *testing.T) {
 	assert.Contains(t, cmdtest.MustRun(t, nil, "predict", "run", ".", "--show-source"), "shop_test.csv 2")
 
 	for file, want := range map[string]string{
-		"single.csv": "has no examples of split test", "typo.csv": "remove the column to treat all rows alike",
+		"single.csv": "has no examples of split test",
+		"seen.csv":   "has no examples of split test",
+		"typo.csv":   "remove the column to treat all rows alike",
 	} {
 		code, _, stderr := cmdtest.Run(t, nil, "eval", "run", "--data", file, "--split", "test")
 		assert.NotZero(t, code, file)

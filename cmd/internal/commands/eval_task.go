@@ -5,6 +5,7 @@ import (
 	"context"
 	"io"
 	"log/slog"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -141,11 +142,21 @@ func (f *evalOptions) defineByColumns(ctx context.Context, cmd *cli.Command, std
 	}
 
 	// A split is that of the job, so that the score is that of its baseline.
-	isTrainingFile := request.Data == f.data && f.split != "test"
-	if f.valData != "" || !isWhole && (isTrainingFile || !dataset.IsDataFile(f.data)) {
+	isTrainingFile := request.Data == f.data && f.split != "test" && !isWhole && !f.onlyHoldsOut(tasks[0])
+	if f.valData != "" || isTrainingFile || !dataset.IsDataFile(f.data) {
 		f.splits = &s
 	}
 	return tasks, nil
+}
+
+// onlyHoldsOut reports whether --data is a file whose split column marks no training rows, so that the job of
+// the task ignores the column.
+func (f *evalOptions) onlyHoldsOut(task dataset.Task) bool {
+	if !dataset.IsDataFile(f.data) || task.Config().SplitColumn != "" {
+		return false
+	}
+	marked, err := task.WithSplitColumnOf(os.DirFS(filepath.Dir(f.data)), filepath.Base(f.data), f.split)
+	return err == nil && marked.Config().SplitColumn != "" // Reading the split reports the error.
 }
 
 // isAvailable reports whether a run's data is on this machine or on the hub.
