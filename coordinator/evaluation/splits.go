@@ -234,13 +234,7 @@ func (c Config) loadSplit(
 ) (*dataset.Split, error) {
 	switch {
 	case file == "":
-		if task.Config().Holdout && task.Name() == dataset.Custom { // Training had no validation files.
-			found, err := dataset.HasSplit(fsys, task.WithoutHoldout(), "val") // Reading it reports the error.
-			if (found || err != nil) && !isDataOf(c.Run, c.Data) {
-				task = task.WithoutHoldout()
-			}
-		}
-		return c.read(fsys, task, c.splitName())
+		return c.read(fsys, c.preferValidationFile(fsys, task), c.splitName())
 	case c.Split == "":
 		return c.loadWholeFile(fsys, file, task)
 	}
@@ -259,7 +253,11 @@ func (c Config) loadSplit(
 		return c.read(fsys, task, "test")
 	}
 
-	split, err := c.read(fsys, task.InFile(fsys, file), c.Split)
+	inFile := task.InFile(fsys, file)
+	if !task.MarksSplits(fsys, file) {
+		inFile = c.preferValidationFile(fsys, inFile)
+	}
+	split, err := c.read(fsys, inFile, c.Split)
 	switch {
 	case !errors.Is(err, fs.ErrNotExist):
 		return split, err
@@ -267,6 +265,18 @@ func (c Config) loadSplit(
 		return nil, errCrossValidated
 	}
 	return nil, fmt.Errorf("%w; omit --split to evaluate all rows of a file", err)
+}
+
+// preferValidationFile returns a task that holds no rows out if its training had no validation file, but this
+// other data set has one.
+func (c Config) preferValidationFile(fsys fs.FS, task dataset.Task) dataset.Task {
+	if !task.Config().Holdout || task.Name() != dataset.Custom || isDataOf(c.Run, c.Data) {
+		return task
+	}
+	if found, err := dataset.HasSplit(fsys, task.WithoutHoldout(), "val"); found || err != nil {
+		return task.WithoutHoldout() // Reading the split reports the error.
+	}
+	return task
 }
 
 // warnOfOtherRows reports that a split is not the one that the run evaluated, with the cause if that is known.

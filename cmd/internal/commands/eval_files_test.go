@@ -30,10 +30,11 @@ func TestEvalScoresAndNamesTheFileThatWasMeant(t *testing.T) {
 	require.NoError(t, os.Mkdir("copy", 0o700))
 	require.NoError(t, os.Mkdir("other", 0o700))
 	require.NoError(t, os.Mkdir("parts", 0o700))
+	require.NoError(t, os.Mkdir("alone", 0o700))
 	for name, rows := range map[string]int{
 		"shop_train.csv": 12, "shop_dev.csv": 2, "shop_test.csv": 3, "train.csv": 7, "val.csv": 4, "test.csv": 5,
 		"copy/shop_train.csv": 2, "copy/shop_test.csv": 6, "copy/test.csv": 2, "other/test.csv": 8,
-		"other/test_hard.csv": 1, "other/rows.csv": 9,
+		"other/test_hard.csv": 1, "other/rows.csv": 9, "alone/rows.csv": 30,
 	} {
 		writeQuestions(t, name, rows)
 	}
@@ -50,30 +51,34 @@ func TestEvalScoresAndNamesTheFileThatWasMeant(t *testing.T) {
 		"--prompt-length 2 --threads 1"+columns), "--model", cmdtest.ModelDir)...)
 	cmdtest.MustRun(t, nil, append(strings.Fields("train --data other/rows.csv --out rows --steps 1 --batch-size 1 "+
 		"--prompt-length 2 --threads 1 --eval-every -1"+columns), "--model", cmdtest.ModelDir)...)
+	cmdtest.MustRun(t, nil, append(strings.Fields("train --data alone/rows.csv --out alone/run --steps 1 "+
+		"--batch-size 1 --prompt-length 2 --threads 1"+columns), "--model", cmdtest.ModelDir)...)
 	require.NoError(t, os.CopyFS("bare", os.DirFS("run/adapter")))
 	peft := cmdtest.NewPrompt(t)
 	peft.Metadata = nil
 	cmdtest.WritePrompt(t, ".", "peft.safetensors", peft)
 
 	for args, want := range map[string]string{
-		"run":                                     "2 of shop_dev.csv",
-		"run --split test":                        "3 of shop_test.csv",
-		"run --data shop_train.csv":               "12 of shop_train.csv",
-		"run --data shop_train.csv --split test":  "3 of shop_test.csv",
-		"run --data . --split test":               "3 of shop_test.csv",
-		"run --data .":                            "2 of shop_dev.csv",
-		"run --data copy --split test":            "6 of shop_test.csv",
-		"run --data other --split test":           "8 of test.csv",
-		"bare --data other --split test":          "8 of test.csv",
-		"run --data other/rows.csv --split test":  "9 of rows.csv",
-		"rows --data other/rows.csv --split test": "8 of test.csv",
-		"run --data held.csv --split test":        "2 of held.csv",
-		"run --data single.csv --split val":       "2 of single.csv",
-		"run --data parts/train.csv --split test": "1 of test.csv",
-		"run --data marked.csv":                   "6 of marked.csv",
-		"run --data marked.csv --split test":      "2 of marked.csv",
-		"bare --data marked.csv --split train":    "3 of marked.csv",
-		"rows --data marked.csv --split val":      "1 of marked.csv",
+		"run":                                         "2 of shop_dev.csv",
+		"run --split test":                            "3 of shop_test.csv",
+		"run --data shop_train.csv":                   "12 of shop_train.csv",
+		"run --data shop_train.csv --split test":      "3 of shop_test.csv",
+		"run --data . --split test":                   "3 of shop_test.csv",
+		"run --data .":                                "2 of shop_dev.csv",
+		"run --data copy --split test":                "6 of shop_test.csv",
+		"run --data other --split test":               "8 of test.csv",
+		"bare --data other --split test":              "8 of test.csv",
+		"run --data other/rows.csv --split test":      "9 of rows.csv",
+		"rows --data other/rows.csv --split test":     "8 of test.csv",
+		"run --data held.csv --split test":            "2 of held.csv",
+		"run --data single.csv --split val":           "2 of single.csv",
+		"run --data parts/train.csv --split test":     "1 of test.csv",
+		"run --data marked.csv":                       "6 of marked.csv",
+		"run --data marked.csv --split test":          "2 of marked.csv",
+		"bare --data marked.csv --split train":        "3 of marked.csv",
+		"alone/run --data train.csv --split val":      "4 of val.csv",
+		"alone/run --data other/rows.csv --split val": "3 of rows.csv",
+		"rows --data marked.csv --split val":          "1 of marked.csv",
 
 		"peft.safetensors --data shop_train.csv" + columns: "12 of shop_train.csv",
 		"--data train.csv" + columns:                       "7 of train.csv",
