@@ -38,7 +38,7 @@ func TestSplitBelongsToTheTrainingFile(t *testing.T) {
 			t.Run(fill(c.file+" beside "+c.beside), func(t *testing.T) {
 				fsys := tables(fill(c.file + " " + c.beside))
 				trained := inferTask(t, fsys, c.file, io.Discard)
-				for _, task := range []Task{trained, trained.InDirectory().InFile(fsys, c.file)} {
+				for _, task := range []Task{trained, trained.InDirectory().InFile(c.file)} {
 					files, err := FilesOf(fsys, task, split)
 					if c.want != "" {
 						require.NoError(t, err)
@@ -83,6 +83,10 @@ func TestSplitColumnAppliesOnlyToFilesThatHaveIt(t *testing.T) {
 	fsys["all.csv"] = &fstest.MapFile{Data: []byte("t,l,split\na,y,train\nb,n,train\nc,y,test\n")}
 	task := inferTask(t, fsys, "all.csv", io.Discard).InDirectory()
 
-	assert.Equal(t, []string{"all.csv"}, must(FilesOf(fsys, task.InFile(fsys, "all.csv"), "test")))
-	assert.Equal(t, []string{"test.csv"}, must(FilesOf(fsys, task.InFile(fsys, "train.csv"), "test")))
+	for file, want := range map[string]string{"all.csv": "all.csv", "train.csv": "test.csv"} {
+		inFile, isMarked, err := task.InMarkedFile(fsys, file, false)
+		require.NoError(t, err)
+		assert.Equal(t, file == "all.csv", isMarked)
+		assert.Equal(t, []string{want}, must(FilesOf(fsys, inFile, "test")))
+	}
 }

@@ -227,7 +227,9 @@ func TestValidationSplitIsFound(t *testing.T) {
 		d := task.Config()
 		if c.file != "" {
 			d.Files = nil // Adapters do not record file names.
-			tasks = append(tasks, must(NewTask(d)).InFile(fsys, c.file))
+			inFile, _, err := must(NewTask(d)).InMarkedFile(fsys, c.file, false)
+			require.NoError(t, err)
+			tasks = append(tasks, inFile)
 		}
 
 		for _, task := range tasks {

@@ -240,29 +240,23 @@ func (c Config) loadSplit(
 	}
 
 	isOwn := isDataOf(c.Run, c.Data)
-	if !isOwn {
-		var err error
-		if task, err = task.WithSplitColumnOf(fsys, file, c.Split); err != nil {
-			return nil, fault.Permanent(fmt.Errorf("%w; omit --split to evaluate all rows of a file", err))
-		}
+	inFile, isMarked, err := task.InMarkedFile(fsys, file, !isOwn)
+	if err != nil {
+		return nil, fault.Permanent(fmt.Errorf("%w; omit --split to evaluate all rows of a file", err))
 	}
-
-	isNoSplit := dataset.SplitOfFile(file) == "" && !task.MarksSplits(fsys, file) && !isOwn
-	if c.Split == "test" && isNoSplit {
+	if c.Split == "test" && dataset.SplitOfFile(file) == "" && !isMarked && !isOwn {
 		task, _ = task.WholeFile(fsys, file, "test") // Nothing says that the test rows are elsewhere.
 		return c.read(fsys, task, "test")
 	}
 
-	inFile := task.InFile(fsys, file)
-	if !task.MarksSplits(fsys, file) {
-		inFile = c.preferValidationFile(fsys, inFile)
-	}
-	split, err := c.read(fsys, inFile, c.Split)
+	split, err := c.read(fsys, c.preferValidationFile(fsys, inFile), c.Split)
 	switch {
 	case !errors.Is(err, fs.ErrNotExist):
 		return split, err
 	case c.crossValidated():
 		return nil, errCrossValidated
+	case isMarked:
+		err = fmt.Errorf("%s has no examples of split %s, and %w", c.Data, c.Split, err)
 	}
 	return nil, fmt.Errorf("%w; omit --split to evaluate all rows of a file", err)
 }
@@ -341,7 +335,7 @@ func trainingOf(
 		if dataset.SplitOfFile(file) == "" {
 			return nil
 		}
-		task = task.InFile(fsys, file)
+		task = task.InFile(file)
 	}
 
 	train, _ := dataset.LoadTraining(fsys, task, template)
@@ -357,7 +351,7 @@ func TrainingFileOf(data string) string {
 	}
 
 	anyTask, _ := dataset.Lookup(dataset.Pairs) // Only the names of the files matter.
-	files, err := dataset.FilesOf(fsys, anyTask.InFile(fsys, filepath.Base(data)), "train")
+	files, err := dataset.FilesOf(fsys, anyTask.InFile(filepath.Base(data)), "train")
 	if err != nil || filepath.Base(files[0]) == filepath.Base(data) {
 		return data
 	}

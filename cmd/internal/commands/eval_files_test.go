@@ -3,8 +3,10 @@ package commands
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -117,6 +119,59 @@ func TestEvalScoresAndNamesTheFileThatWasMeant(t *testing.T) {
 		assert.NotZero(t, code, args)
 		assert.Regexp(t, `several data sets; found \S*shop_test.csv, \S*test.csv`, stderr, args)
 	}
+}
+
+// A file's splits are those that training on it would find, whichever column the run's own file had.
+func TestTheSplitsOfAFileDoNotDependOnTheRun(t *testing.T) {
+	t.Chdir(t.TempDir())
+	write := func(file, column string, counts map[string]int) {
+		text := "q,a," + column + "\n"
+		for _, split := range slices.Sorted(maps.Keys(counts)) {
+			for i := range counts[split] {
+				text += fmt.Sprintf("%s %s %d,x,%s\n", file, split, i, split)
+			}
+		}
+		require.NoError(t, os.MkdirAll(filepath.Dir(file), 0o700))
+		cmdtest.WriteFile(t, ".", file, text)
+	}
+	write("plain/rows.csv", "note", map[string]int{"none": 30})
+	write("two/rows.csv", "split", map[string]int{"train": 30, "test": 6})
+	write("three/rows.csv", "split", map[string]int{"train": 9, "val": 2, "test": 7})
+	write("phase/rows.csv", "Phase", map[string]int{"train": 9, "val": 1, "test": 8})
+	write("only/train.csv", "split", map[string]int{"train": 9})
+	write("noval/train.csv", "split", map[string]int{"train": 9, "test": 11})
+	write("notest/train.csv", "split", map[string]int{"train": 9, "val": 12})
+	for _, dir := range []string{"only", "noval", "notest"} {
+		writeQuestions(t, dir+"/val.csv", 4)
+		writeQuestions(t, dir+"/test.csv", 5)
+	}
+
+	for _, data := range []string{"plain/rows.csv", "two/rows.csv", "phase/rows.csv", "notest/train.csv"} {
+		run := filepath.Dir(data) + "-run"
+		cmdtest.MustRun(t, nil, append(strings.Fields("train --steps 1 --batch-size 1 --prompt-length 2 --threads 1 "+
+			"--text-column q --target-column a"), "--data", data, "--out", run, "--model", cmdtest.ModelDir)...)
+
+		for args, want := range map[string]int{
+			"two/rows.csv --split val": 3, "two/rows.csv --split test": 6,
+			"three/rows.csv --split val": 2, "three/rows.csv --split test": 7,
+			"phase/rows.csv --split val": 1, "phase/rows.csv --split test": 8,
+			"only/train.csv --split val": 4, "only/train.csv --split test": 5,
+			"noval/train.csv --split val": 4, "noval/train.csv --split test": 11,
+			"notest/train.csv --split val": 12, "notest/train.csv --split test": 5,
+		} {
+			if args == "two/rows.csv --split val" && run != "plain-run" && run != "two-run" {
+				continue // Only a run that held rows out has a rule for choosing them.
+			}
+			out := cmdtest.MustRun(t, nil, strings.Fields("eval "+run+" --data "+args)...)
+			assert.Contains(t, out, fmt.Sprintf(`"examples":%d,`, want), "%s: %s", run, args)
+		}
+	}
+
+	// The rows after a broken one may be test rows, so the file beside it is no substitute.
+	cmdtest.WriteFile(t, ".", "only/train.csv", "q,a,split\nd,x,train\n\"e,x,train\nf,x,test\n")
+	code, _, stderr := cmdtest.Run(t, nil, strings.Fields("eval two-run --data only/train.csv --split test")...)
+	assert.NotZero(t, code)
+	assert.Contains(t, stderr, "train.csv:3")
 }
 
 func TestADirectoryMeansTheRowsThatTheRunsColumnMarks(t *testing.T) {

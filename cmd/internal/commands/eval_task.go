@@ -155,7 +155,7 @@ func (f *evalOptions) onlyHoldsOut(task dataset.Task) bool {
 	if !dataset.IsDataFile(f.data) || task.Config().SplitColumn != "" {
 		return false
 	}
-	marked, err := task.WithSplitColumnOf(os.DirFS(filepath.Dir(f.data)), filepath.Base(f.data), f.split)
+	marked, _, err := task.InMarkedFile(os.DirFS(filepath.Dir(f.data)), filepath.Base(f.data), true)
 	return err == nil && marked.Config().SplitColumn != "" // Reading the split reports the error.
 }
 
