@@ -141,6 +141,10 @@ func labeledConfig(config map[string]any, labels []string, head *adapter.Head) [
 	for _, stale := range []string{"architectures", "num_labels", "_num_labels"} {
 		delete(config, stale)
 	}
+	// Without a class, a T5 would be expected to have its decoder.
+	if family, _ := config["model_type"].(string); strings.HasSuffix(family, "t5") {
+		config["architectures"] = []string{strings.ToUpper(family) + "EncoderModel"}
+	}
 
 	config["id2label"] = names
 	config["label2id"] = ids

@@ -87,6 +87,19 @@ func TestClassifierOfShortTextsIsMerged(t *testing.T) {
 	assert.Contains(t, string(testutil.ReadFile(t, "out", "sentence_bert_config.json")), ": 21")
 }
 
+func TestMergedClassifierOfT5IsAnEncoder(t *testing.T) {
+	t.Chdir(t.TempDir())
+	cmdtest.WriteFile(t, ".", "rows.csv", "text,label\nok,yes\ncold,no\n")
+	cmdtest.MustRun(t, nil, "train", "--model", cmdtest.ModelDir, "--data", "rows.csv", "--threads", "1", "--method",
+		"head", "--text-column", "text", "--label-column", "label", "--eval-every", "-1", "--out", "run")
+	cmdtest.MustRun(t, nil, "export", "run", "--format", "merged", "--out", "merged")
+
+	code, _, errs := cmdtest.Run(t, nil, "eval", "--model", "merged", "--data", "rows.csv", "--text-column", "text",
+		"--label-column", "label")
+	assert.NotZero(t, code)
+	assert.Contains(t, errs, "a t5 encoder cannot generate")
+}
+
 // An adapter of 0.12 does not record whether its texts were long, so its run's data decides.
 func TestEarlierClassifierIsMergedOnlyIfItsTextsWereShort(t *testing.T) {
 	encoder, err := filepath.Abs(encoders + "mpnet")
