@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
@@ -89,7 +90,7 @@ func (f *sweeper) resolveRuns(ctx context.Context) ([]*sweep.Trial, error) {
 
 	var runs []*sweep.Trial
 	f.inferred = resolver.InferredTasks{}
-	earlier := earlierRuns(f.out)
+	earlier := sync.OnceValue(func() []*run.Run { return earlierRuns(f.out) })
 	cells := map[string]*sweep.Trial{} // Resolving may read all of the data, and does not depend on the seed.
 	for _, point := range sweep.Points(append(sweep.Preset(f.preset, user), user...)) {
 		cell := point.Without("seed")
@@ -136,18 +137,22 @@ func earlierRuns(out string) (runs []*run.Run) {
 
 // continuedBy returns the settings of a run that has the point's files and chose no prefix, or nil. The
 // sweep must keep that run's inputs, even if a new job would inherit the model's prefix.
-func continuedBy(point sweep.Point, runs []*run.Run) *job.Settings {
-	for _, r := range runs {
-		_, hasPrefix := r.Choices["source-prefix"]
-		if point["task"] != "" && point["init"] == "" && !hasPrefix && r.HasPaths(run.Choices(point)) {
+func continuedBy(point sweep.Point, runs func() []*run.Run) *job.Settings {
+	if point["task"] == "" || point["init"] != "" {
+		return nil
+	}
+	for _, r := range runs() {
+		if _, hasPrefix := r.Choices["source-prefix"]; !hasPrefix && r.HasPaths(run.Choices(point)) {
 			return r.Settings
 		}
 	}
 	return nil
 }
 
-// resolveCell resolves the runs that differ only in their seed. earlier is the result of earlierRuns.
-func (f *sweeper) resolveCell(ctx context.Context, point sweep.Point, earlier []*run.Run) (*sweep.Trial, error) {
+// resolveCell resolves the runs that differ only in their seed. earlier calls earlierRuns.
+func (f *sweeper) resolveCell(
+	ctx context.Context, point sweep.Point, earlier func() []*run.Run,
+) (*sweep.Trial, error) {
 	for {
 		cmd, jobFlags := f.newJobCommand()
 		if err := cmd.Parse(point.Args()); err != nil {
