@@ -43,6 +43,7 @@ func TestEvalScoresAndNamesTheFileThatWasMeant(t *testing.T) {
 	cmdtest.WriteFile(t, ".", "held.csv", "q,a,phase\nd,x,val\ne,x,test\nf,y,test\n")
 	cmdtest.WriteFile(t, ".", "single.csv", "q,a,split\nd,x,val\ne,x,val\n")
 	cmdtest.WriteFile(t, ".", "seen.csv", "q,a,split\nd,x,train\ne,x,train\n")
+	cmdtest.WriteFile(t, ".", "used.csv", "q,a,phase\nd,x,train\ne,x,train\n")
 	cmdtest.WriteFile(t, ".", "parts/train.csv", "q,a,split\nd,x,train\ne,x,train\n")
 	cmdtest.WriteFile(t, ".", "parts/test.csv", "q,a,split\nf,x,test\n")
 	cmdtest.WriteFile(t, ".", "typo.csv", "q,a,split\nd,x,train\ne,x,tset\n")
@@ -102,6 +103,7 @@ func TestEvalScoresAndNamesTheFileThatWasMeant(t *testing.T) {
 	for file, want := range map[string]string{
 		"single.csv": "has no examples of split test",
 		"seen.csv":   "has no examples of split test",
+		"used.csv":   "has no examples of split test",
 		"typo.csv":   "remove the column to treat all rows alike",
 	} {
 		code, _, stderr := cmdtest.Run(t, nil, "eval", "run", "--data", file, "--split", "test")
