@@ -84,9 +84,9 @@ func TestSplitColumnAppliesOnlyToFilesThatHaveIt(t *testing.T) {
 	task := inferTask(t, fsys, "all.csv", io.Discard).InDirectory()
 
 	for file, want := range map[string]string{"all.csv": "all.csv", "train.csv": "test.csv"} {
-		inFile, isMarked, err := task.InMarkedFile(fsys, file, false)
+		inFile, marker, err := task.InMarkedFile(fsys, file, false)
 		require.NoError(t, err)
-		assert.Equal(t, file == "all.csv", isMarked)
+		assert.Equal(t, file == "all.csv", marker == "split")
 		assert.Equal(t, []string{want}, must(FilesOf(fsys, inFile, "test")))
 	}
 }

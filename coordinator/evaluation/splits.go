@@ -240,11 +240,11 @@ func (c Config) loadSplit(
 	}
 
 	isOwn := isDataOf(c.Run, c.Data)
-	inFile, isMarked, err := task.InMarkedFile(fsys, file, !isOwn)
+	inFile, marker, err := task.InMarkedFile(fsys, file, !isOwn)
 	if err != nil {
 		return nil, fault.Permanent(fmt.Errorf("%w; omit --split to evaluate all rows of a file", err))
 	}
-	if c.Split == "test" && dataset.SplitOfFile(file) == "" && !isMarked && !isOwn {
+	if c.Split == "test" && dataset.SplitOfFile(file) == "" && marker == "" && !isOwn {
 		task, _ = task.WholeFile(fsys, file, "test") // Nothing says that the test rows are elsewhere.
 		return c.read(fsys, task, "test")
 	}
@@ -255,8 +255,8 @@ func (c Config) loadSplit(
 		return split, err
 	case c.crossValidated():
 		return nil, errCrossValidated
-	case isMarked:
-		err = fmt.Errorf("%s has no examples of split %s, and %w", c.Data, c.Split, err)
+	case marker != "":
+		err = fmt.Errorf("%s has no examples of split %s in column %q, and %w", c.Data, c.Split, marker, err)
 	}
 	return nil, fmt.Errorf("%w; omit --split to evaluate all rows of a file", err)
 }

@@ -103,13 +103,18 @@ func TestEvalScoresAndNamesTheFileThatWasMeant(t *testing.T) {
 	for file, want := range map[string]string{
 		"single.csv": "has no examples of split test",
 		"seen.csv":   "has no examples of split test",
-		"used.csv":   "has no examples of split test",
+		"used.csv":   `has no examples of split test in column "phase"`,
 		"typo.csv":   "remove the column to treat all rows alike",
 	} {
 		code, _, stderr := cmdtest.Run(t, nil, "eval", "run", "--data", file, "--split", "test")
 		assert.NotZero(t, code, file)
 		assert.Contains(t, stderr, want)
 	}
+
+	writeQuestions(t, "few.csv", 1)
+	code, _, stderr := cmdtest.Run(t, nil, strings.Fields("eval alone/run --data few.csv --split val")...)
+	assert.NotZero(t, code)
+	assert.Contains(t, stderr, "few.csv has too few training rows to hold any out")
 
 	// Without its run or its training file, nothing says which data set is the adapter's.
 	require.NoError(t, os.Remove("copy/shop_train.csv"))
