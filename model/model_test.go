@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/adapter"
 )
 
@@ -324,8 +325,8 @@ func TestSteadyStateMemory(t *testing.T) {
 	}
 	step()
 	step()
-	n := testing.AllocsPerRun(5, step)
-	assert.LessOrEqualf(t, n, 12.0, "a step allocates %v times, want only its results", n)
+	n := testutil.Allocations(step)
+	assert.LessOrEqualf(t, n, 12, "a step allocates %v times, want only its results", n)
 }
 
 // TestEmbeddedModel: the default model opens, and a gradient step on its prompt lowers the loss.

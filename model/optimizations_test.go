@@ -7,6 +7,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // Disabling an optimization must change only rounding.
@@ -88,8 +90,8 @@ func TestSteadyStateStep(t *testing.T) {
 			assert.NotZero(t, before[1], "the engine reports no memory in use")
 		}
 
-		n := testing.AllocsPerRun(5, step)
-		assert.LessOrEqualf(t, n, 0.0, "%s: a step allocates %v times", dtype, n)
+		n := testutil.Allocations(step)
+		assert.Zerof(t, n, "%s: a step allocates %v times", dtype, n)
 		assert.Equalf(t, before, held(),
 			"%s: the engine's blocks and bytes were %v before steps that had run before", dtype, before)
 	}

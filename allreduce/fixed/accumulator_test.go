@@ -10,6 +10,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // bigOf returns w as a big integer, in units of 2^-96.
@@ -305,7 +307,7 @@ func TestAddDoesNotAllocate(t *testing.T) {
 	for i := range values {
 		values[i] = float32(i) - 500.25
 	}
-	n := testing.AllocsPerRun(10, func() {
+	n := testutil.Allocations(func() {
 		require.NoError(t, a.Add(0, values, Limit(64)))
 	})
 	assert.Zerof(t, n, "Add allocates %v times", n)

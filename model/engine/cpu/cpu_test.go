@@ -317,8 +317,8 @@ func TestSteadyState(t *testing.T) {
 	step()
 	step()
 	blocks, bytes := e.Memory()
-	n := testing.AllocsPerRun(5, step)
-	assert.LessOrEqualf(t, n, 0.0, "a step allocates %v times", n)
+	n := testutil.Allocations(step)
+	assert.Zerof(t, n, "a step allocates %v times", n)
 
 	gotBlocks, gotBytes := e.Memory()
 	assert.Equal(t, blocks, gotBlocks)

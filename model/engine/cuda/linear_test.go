@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/engine"
 )
 
@@ -167,8 +168,8 @@ func TestMatmulDoesNotAllocate(t *testing.T) {
 
 		step()
 		held := len(e.held)
-		n := testing.AllocsPerRun(5, step)
-		assert.LessOrEqualf(t, n, 0.0, "matmuls allocate %v times", n)
+		n := testutil.Allocations(step)
+		assert.Zerof(t, n, "matmuls allocate %v times", n)
 		assert.Lenf(t, e.held, held, "matmuls made %d device allocations", len(e.held)-held)
 		assert.NoError(t, e.dev.Synchronize())
 	})

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/engine"
 )
 
@@ -243,7 +244,7 @@ func TestSteadyState(t *testing.T) {
 		step()
 		step()
 		held := len(e.held)
-		assert.Zero(t, testing.AllocsPerRun(5, step), "a step allocates memory")
+		assert.Zero(t, testutil.Allocations(step), "a step allocates memory")
 		assert.Lenf(t, e.held, held, "a step made %d device allocations", len(e.held)-held)
 	})
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/engine"
 )
 
@@ -413,6 +414,6 @@ func TestOpsDoNotAllocate(t *testing.T) {
 
 	step()
 	step()
-	n := testing.AllocsPerRun(10, step)
-	assert.LessOrEqualf(t, n, 0.0, "a step allocates %v times", n)
+	n := testutil.Allocations(step)
+	assert.Zerof(t, n, "a step allocates %v times", n)
 }

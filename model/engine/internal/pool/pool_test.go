@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/assert"
 
 	"github.com/dptune/dpt/internal/fault"
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 type count struct {
@@ -37,7 +38,7 @@ func TestRun(t *testing.T) {
 			}
 			assert.Zerof(t, c.bad.Load(), "%d workers: a worker's number is out of range", workers)
 
-			n := testing.AllocsPerRun(10, func() { p.Run(parts, c) })
+			n := testutil.Allocations(func() { p.Run(parts, c) })
 			assert.Zerof(t, n, "%d workers, %d parts", workers, parts)
 		}
 
