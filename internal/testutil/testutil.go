@@ -69,8 +69,9 @@ func FreeAddr(t testing.TB) string {
 
 // Output is a buffer that is safe for concurrent use.
 type Output struct {
-	mu  sync.Mutex
-	buf bytes.Buffer
+	mu    sync.Mutex
+	buf   bytes.Buffer
+	ended atomic.Bool
 }
 
 // Write implements io.Writer.
@@ -94,14 +95,19 @@ func (o *Output) Reset() {
 	o.buf.Reset()
 }
 
-// Await waits until all texts have been written, and reports whether that happened within
-// [HangLimit].
+// End declares that nothing more will be written.
+func (o *Output) End() { o.ended.Store(true) }
+
+// Await waits until all texts have been written, and reports whether that happened before
+// [Output.End] and within [HangLimit].
 func (o *Output) Await(texts ...string) bool {
-	return poll(func() bool {
+	complete := func() bool {
 		all := o.String()
 		isMissing := func(text string) bool { return !strings.Contains(all, text) }
 		return !slices.ContainsFunc(texts, isMissing)
-	})
+	}
+	poll(func() bool { return o.ended.Load() || complete() })
+	return complete()
 }
 
 // Eventually polls done until it reports true. After [HangLimit], it fails the test with the name

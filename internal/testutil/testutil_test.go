@@ -1,6 +1,7 @@
 package testutil
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -87,4 +88,15 @@ func TestFieldsKeepsTheTemporaryDirectoryWhole(t *testing.T) {
 	t.Setenv("TMPDIR", "/my files/")
 	file := filepath.Join(os.TempDir(), "a")
 	assert.Equal(t, []string{"--out", "/my files/a", "b"}, Fields(" --out "+file+"  b"))
+}
+
+// A test that waits for a process which has exited fails at once, and can show its output.
+func TestAwaitEndsWithTheOutput(t *testing.T) {
+	var out Output
+	go func() {
+		fmt.Fprint(&out, "address already in use")
+		out.End()
+	}()
+	assert.False(t, out.Await("listening"))
+	assert.True(t, out.Await("in use"))
 }

@@ -107,7 +107,7 @@ func TestGPUGuideToReCoRD(t *testing.T) {
 	const shorten = " --epochs 10"
 
 	dir := t.TempDir()
-	coord := execute(dir, "exec "+coordinate+shorten)
+	coord := execute(dir, "exec "+strings.Replace(coordinate, ":7070", ":0", 1)+shorten)
 	addr, token := awaitJoinCommand(t, coord, func(args ...string) *process {
 		return execute(dir, "exec dpt "+strings.Join(args, " "))
 	})

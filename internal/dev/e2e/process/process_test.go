@@ -123,7 +123,12 @@ func startWith(t *testing.T, cmd *exec.Cmd, start func(*exec.Cmd) error) *proces
 	p.Stderr = &p.stderr
 	require.NoError(t, start(cmd))
 
-	go func() { p.done <- p.Wait() }()
+	go func() {
+		err := p.Wait()
+		p.stdout.End()
+		p.stderr.End()
+		p.done <- err
+	}()
 	t.Cleanup(func() { _ = p.Process.Kill() })
 	return p
 }
