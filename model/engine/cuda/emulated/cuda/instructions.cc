@@ -55,17 +55,6 @@ template void resolve<Global>(Warp &, const Instruction &, const int *, u32, con
 template void resolve<Shared>(Warp &, const Instruction &, const int *, u32, const u32 *, char **);
 template void resolve<Param>(Warp &, const Instruction &, const int *, u32, const u32 *, char **);
 
-const char *common_argument(Warp &w, const int *address, u32 size) {
-	int base = address[0], is_wide = address[1], offset = address[2];
-	if (!is_wide) return nullptr;
-
-	const u64 *bases = w.reg<u64>(base);
-	u64 differences = 0, at = bases[0] + offset;
-	EACH_LANE differences |= bases[lane] ^ bases[0];
-	if (differences || at & (size - 1) || !is_valid<Param>(*w.block, at, size)) return nullptr;
-	return w.block->launch->args.data() + at;
-}
-
 void pack(Warp &w, const Instruction &in) {
 	const u32 *low = w.reg(in.operands[1]), *high = w.reg(in.operands[2]);
 	u64 pairs[32];
