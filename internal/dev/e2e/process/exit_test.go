@@ -7,8 +7,6 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/dptune/dpt/internal/testutil"
-
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
@@ -82,7 +80,5 @@ func TestCrashAsksForARestart(t *testing.T) {
 func TestWaitWaitsForTheCoordinator(t *testing.T) {
 	t.Parallel()
 	wait := start(t, "dpt", "wait", "--coord", "127.0.0.1:1", "--insecure")
-	testutil.Eventually(t, "dpt wait retries", func() bool {
-		return strings.Contains(wait.stderr.String(), "retrying")
-	})
+	require.True(t, wait.stderr.Await("retrying"), wait.stderr.String())
 }

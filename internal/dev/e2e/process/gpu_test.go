@@ -150,9 +150,7 @@ func TestGPUThatNeverStarts(t *testing.T) {
 
 	patient := start(t, "dpt-worker", "--gpu", "0")
 	start(t, "dpt-coord", smallJob(t.TempDir(), "--local", "--steps", "1")...).mustEnd(0)
-	testutil.Eventually(t, "the worker's message", func() bool {
-		return strings.Contains(patient.stderr.String(), "waiting for the GPU to start")
-	})
+	require.True(t, patient.stderr.Await("waiting for the GPU to start"), patient.stderr.String())
 	require.NoError(t, patient.Process.Signal(syscall.SIGTERM))
 	patient.mustEnd(1)
 }
