@@ -2,18 +2,14 @@ package commands
 
 import (
 	"encoding/json"
-	"io"
-	"net/http"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/coordinator/run"
 	"github.com/dptune/dpt/dataset"
@@ -190,27 +186,11 @@ func TestExportsOfADecoderCarryItsWording(t *testing.T) {
 
 // askServer serves a run, and returns its response to one row.
 func askServer(t *testing.T, model []string, classifies bool, row string) string {
-	var log testutil.Output
-	ended := make(chan int)
-	go func() {
-		args := append([]string{"serve", "--listen", "127.0.0.1:0"}, model...)
-		std := cli.IO{In: strings.NewReader(""), Out: io.Discard, Err: &log}
-		ended <- cli.Run(t.Context(), cmdtest.Root(), args, std)
-	}()
-	t.Cleanup(func() { <-ended })
-	require.True(t, log.Await("serving adapters"), log.String())
-
-	url := regexp.MustCompile(`msg="serving adapters" address=(\S+)`).FindStringSubmatch(log.String())[1]
 	path := "v1/generate"
 	if classifies {
 		path = "v1/classify"
 	}
-	res, err := http.Post(url+path, "application/json", strings.NewReader(`{"show_source":true,"inputs":[`+row+`]}`))
-	require.NoError(t, err)
-	defer res.Body.Close()
-	body, err := io.ReadAll(res.Body)
-	require.NoError(t, err)
-	return string(body)
+	return cmdtest.AskServer(t, model, path, `{"show_source":true,"inputs":[`+row+`]}`)
 }
 
 // writeNotesAdapter writes an adapter that classifies the column "text" of files in a dialect.

@@ -1,22 +1,15 @@
 package commands_test
 
 import (
-	"bufio"
-	"context"
 	"fmt"
-	"io"
-	"net/http"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
-	"sync"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/testutil"
@@ -24,37 +17,6 @@ import (
 )
 
 const tinyWorkflowJob = " --steps 1 --batch-size 2 --max-source-length 24 --max-target-length 8 --threads 1"
-
-// serveOnce runs a serve command and returns its response to one classification request.
-func serveOnce(t *testing.T, args []string, row string) string {
-	t.Helper()
-	testutil.Watchdog(t)
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-
-	logs, w := io.Pipe()
-	go func() {
-		defer w.Close()
-		args := append(args, "--listen", "127.0.0.1:0", "--max-memory", "32")
-		cli.Run(ctx, cmdtest.Root(), args, cli.IO{In: strings.NewReader(""), Out: io.Discard, Err: w})
-	}()
-
-	url, last := "", ""
-	for lines := bufio.NewScanner(logs); url == "" && lines.Scan(); {
-		last = lines.Text()
-		url = regexp.MustCompile(`http://127\S+`).FindString(last)
-	}
-
-	var drained sync.WaitGroup
-	drained.Go(func() { _, _ = io.Copy(io.Discard, logs) })
-	t.Cleanup(drained.Wait)
-	res, err := http.Post(url+"v1/classify", "application/json", strings.NewReader(`{"inputs":[`+row+`]}`))
-	require.NoError(t, err, last)
-	defer res.Body.Close()
-	body, _ := io.ReadAll(res.Body)
-
-	return string(body)
-}
 
 // trainAndFollow trains, runs every suggested command, and checks that their results agree. It
 // returns the training log and the prediction for row.
@@ -69,7 +31,8 @@ func trainAndFollow(t *testing.T, flags, row string) (log, prediction string) {
 	for line := range strings.Lines(next) {
 		args := strings.Fields(line)[1:]
 		if args[0] == "serve" {
-			assert.Containsf(t, serveOnce(t, args, row), strings.TrimSpace(prediction), "want %s", prediction)
+			served := cmdtest.AskServer(t, append(args[1:], "--max-memory", "32"), "v1/classify", `{"inputs":[`+row+`]}`)
+			assert.Containsf(t, served, strings.TrimSpace(prediction), "want %s", prediction)
 
 			continue
 		}
