@@ -187,15 +187,14 @@ static float truncate(double x) {
 // 4g+t multiplies row g and column 2t, both as widen_pairs stores them.
 template <class T> static void add_products(float *sums, const T *rows, const T *columns) {
 	typedef T Quad __attribute__((vector_size(4 * sizeof(T))));
-	T wide[32];
 	Quad quads[8];
-	std::copy_n(sums, 32, wide);
-	memcpy(quads, wide, sizeof wide);
+	for (int g = 0; g < 8; g++) quads[g] = Quad{sums[4 * g], sums[4 * g + 1], sums[4 * g + 2], sums[4 * g + 3]};
 #pragma GCC unroll 1 // Otherwise GCC generates code that takes twice as long.
 	for (int k = 0; k < 8; k++) {
 		Quad column = {columns[k], columns[16 + k], columns[32 + k], columns[48 + k]};
 		for (int g = 0; g < 8; g++) quads[g] += rows[8 * g + k] * column;
 	}
+	T wide[32];
 	memcpy(wide, quads, sizeof wide);
 	EACH_LANE sums[lane] = truncate(wide[lane]);
 }
