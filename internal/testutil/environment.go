@@ -83,3 +83,11 @@ func must(err error) {
 		panic(err)
 	}
 }
+
+// MemoryDir returns a directory for temporary files, which is in memory if the system has one.
+func MemoryDir() string {
+	if _, err := os.Stat("/dev/shm"); err == nil {
+		return "/dev/shm"
+	}
+	return os.TempDir()
+}

@@ -7,9 +7,9 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"runtime"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"unsafe"
@@ -40,39 +40,22 @@ var fileCalls = map[int32]fileCall{
 	unix.SYS_FTRUNCATE: {"truncate", false, true}, unix.SYS_FLOCK: {"flock", false, false},
 }
 
-// launcherName is the name under which this executable installs the filter and runs a program.
-const launcherName = "seccomp-launcher"
+// buildLauncher adds the program that installs the filter to the built ones.
+var buildLauncher = sync.OnceValues(func() ([]byte, error) {
+	return exec.Command("go", "build", "-o", programs, "./launcher").CombinedOutput()
+})
 
-func init() {
-	if os.Args[0] == launcherName {
-		panic(launch(os.Args[1:]))
-	}
-}
+// filtered returns a command that runs a built program under the filter.
+func filtered(t *testing.T, program string, args []string) *exec.Cmd {
+	out, err := buildLauncher()
+	require.NoError(t, err, string(out))
 
-// launch sends the filter's descriptor to the socket with descriptor 3, and executes args.
-func launch(args []string) error {
-	runtime.LockOSThread()
-	filter := []unix.SockFilter{{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS}} // Load the call's number.
+	var calls []string
 	for number := range fileCalls {
-		filter = append(filter,
-			unix.SockFilter{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: uint32(number), Jf: 1},
-			unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K, K: unix.SECCOMP_RET_USER_NOTIF})
+		calls = append(calls, fmt.Sprint(number))
 	}
-	filter = append(filter, unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K, K: unix.SECCOMP_RET_ALLOW})
-
-	if err := unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0); err != nil {
-		return err
-	}
-	program := &unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}
-	fd, _, errno := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER,
-		unix.SECCOMP_FILTER_FLAG_NEW_LISTENER, uintptr(unsafe.Pointer(program)))
-	if errno != 0 {
-		return errno
-	}
-	if err := unix.Sendmsg(3, []byte{0}, unix.UnixRights(int(fd)), nil, 0); err != nil {
-		return err
-	}
-	return syscall.Exec(args[0], args, os.Environ())
+	args = append([]string{strings.Join(calls, ","), filepath.Join(programs, program)}, args...)
+	return exec.Command(filepath.Join(programs, "launcher"), args...)
 }
 
 // operation identifies a file operation across runs, in which goroutines interleave differently.
@@ -106,8 +89,9 @@ func (in *injector) start(t *testing.T, program string, args ...string) *process
 	defer unix.Close(sockets[0])
 	childEnd := os.NewFile(uintptr(sockets[1]), "socket")
 
-	cmd := &exec.Cmd{Path: "/proc/self/exe", Dir: in.root, ExtraFiles: []*os.File{childEnd}}
-	cmd.Args = append([]string{launcherName, filepath.Join(programs, program)}, args...)
+	cmd := filtered(t, program, args)
+	cmd.Dir = in.root
+	cmd.ExtraFiles = []*os.File{childEnd}
 	cmd.Env = append(os.Environ(), "DPT_TLS_DIR=", "TMPDIR="+t.TempDir(),
 		"XDG_CONFIG_HOME="+filepath.Join(in.root, "home"))
 	p := startWith(t, cmd, (*exec.Cmd).Start)

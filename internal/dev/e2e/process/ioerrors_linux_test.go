@@ -28,7 +28,8 @@ import (
 
 // These tests fail each file operation of a program in turn, as SQLite's do: once, and then for the
 // rest of the process. The program must either succeed or ask for a restart with the real error,
-// and the same command must then produce the undisturbed result.
+// and the same command must then produce the undisturbed result. The errors never come from the file
+// system, so the directories are in memory, where thousands of runs need not wait for a disk.
 
 var ioRepeats = flag.Int("io-repeats", 2, "fail up to this many operations with the same system call and file")
 
@@ -47,6 +48,7 @@ type ioSweep struct {
 
 func TestIOErrorsOfACoordinator(t *testing.T) {
 	testutil.Extended(t)
+	t.Setenv("TMPDIR", testutil.MemoryDir())
 	first := func(t *testing.T, in *injector) *process { return coordinate(t, in, "--steps 1") }
 	finished := ioTemplate(t)
 	first(t, &injector{root: finished}).mustSucceed()
@@ -89,6 +91,7 @@ func TestIOErrorsOfACoordinator(t *testing.T) {
 
 func TestIOErrorsOfAWorker(t *testing.T) {
 	testutil.Extended(t)
+	t.Setenv("TMPDIR", testutil.MemoryDir())
 	ioSweep{template: ioTemplate(t), run: func(t *testing.T, in *injector) *process {
 		_, p := runBoth(t, &injector{root: in.root}, "", in, "")
 		return p
