@@ -19,7 +19,7 @@ import (
 // AskServer runs "dpt serve" with args, posts one request to path, and returns the response.
 //
 // The server has exited when it returns. Each server changes the process's GOGC and later restores
-// it, so two that overlap would leave all later tests collecting garbage twenty times as often.
+// it, so two that overlap would leave their low value to all later tests.
 func AskServer(t *testing.T, args []string, path, request string) string {
 	t.Helper()
 	testutil.Watchdog(t)

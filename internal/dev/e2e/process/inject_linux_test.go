@@ -40,9 +40,10 @@ var fileCalls = map[int32]fileCall{
 	unix.SYS_FTRUNCATE: {"truncate", false, true}, unix.SYS_FLOCK: {"flock", false, false},
 }
 
-// buildLauncher adds the program that installs the filter to the built ones.
+// buildLauncher adds the program that installs the filter to the built ones. The tests' home lacks
+// Git's configuration, without which Git refuses a checkout that another user owns.
 var buildLauncher = sync.OnceValues(func() ([]byte, error) {
-	return exec.Command("go", "build", "-o", programs, "./launcher").CombinedOutput()
+	return exec.Command("go", "build", "-buildvcs=false", "-o", programs, "./launcher").CombinedOutput()
 })
 
 // filtered returns a command that runs a built program under the filter.
