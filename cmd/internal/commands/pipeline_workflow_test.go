@@ -31,7 +31,8 @@ func trainAndFollow(t *testing.T, flags, row string) (log, prediction string) {
 	for line := range strings.Lines(next) {
 		args := strings.Fields(line)[1:]
 		if args[0] == "serve" {
-			served := cmdtest.AskServer(t, append(args[1:], "--max-memory", "32"), "v1/classify", `{"inputs":[`+row+`]}`)
+			flags := append(args[1:], "--max-memory", "32")
+			served := cmdtest.AskServer(t, flags, "v1/classify", `{"inputs":[`+row+`]}`)
 			assert.Containsf(t, served, strings.TrimSpace(prediction), "want %s", prediction)
 
 			continue
