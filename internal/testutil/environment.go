@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"golang.org/x/sys/unix"
 )
 
 // isolatedVariable is set in a test process that has its own environment.
@@ -84,9 +86,9 @@ func must(err error) {
 	}
 }
 
-// MemoryDir returns a directory for temporary files, which is in memory if the system has one.
+// MemoryDir returns a directory for temporary files, which is in memory if the system has a writable one.
 func MemoryDir() string {
-	if _, err := os.Stat("/dev/shm"); err == nil {
+	if unix.Access("/dev/shm", unix.W_OK) == nil {
 		return "/dev/shm"
 	}
 	return os.TempDir()
