@@ -45,6 +45,7 @@ func TestServeMatchesPredict(t *testing.T) {
 	args := []string{"serve", "--model", cmdtest.ModelDir, "--adapter", "named=" + cb, "--adapter-dir", dir,
 		"--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--max-target-length", "5"}
 	go func() {
+		defer log.End()
 		ended <- cli.Run(ctx, cmdtest.Root(), args,
 			cli.IO{In: strings.NewReader(""), Out: io.Discard, Err: &log})
 	}()
