@@ -107,9 +107,9 @@ func TestDashboard(t *testing.T) {
 	b.await(`window.charts.loss.scales.x.min === 0`)
 
 	// The page fits a phone without horizontal scrolling.
-	b.do(chromedp.EmulateViewport(390, 844))
+	b.resize(390, 844)
 	b.await("document.documentElement.scrollWidth <= 390")
-	b.do(chromedp.EmulateViewport(1280, 900))
+	b.resize(1280, 900)
 
 	// The page survives a leader crash.
 	eval[any](b, "void (window.sameDocument = true)")

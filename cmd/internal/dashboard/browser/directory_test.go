@@ -108,13 +108,13 @@ func TestDirectoryWithASweepOnAPhone(t *testing.T) {
 	assert.Regexp(t, `zz\s+unreadable .*job.json`, runs)
 	b.snapshot("directory")
 
-	b.do(chromedp.EmulateViewport(390, 844))
+	b.resize(390, 844)
 	for _, id := range []string{"jobs", "evaluations"} {
-		fits := "(e => e.scrollWidth <= e.clientWidth)(document.querySelector('#" + id + " .scroll'))"
-		assert.True(t, eval[bool](b, fits), id)
+		widths := eval[[]int](b, "(e => [e.scrollWidth, e.clientWidth])(document.querySelector('#"+id+" .scroll'))")
+		assert.LessOrEqual(t, widths[0], widths[1], id)
 	}
 
-	b.do(chromedp.EmulateViewport(390, 844), chromedp.Navigate(pageOf(t, start(t, "dpt", "dashboard", sweep))))
+	b.do(chromedp.Navigate(pageOf(t, start(t, "dpt", "dashboard", sweep))))
 	b.await(textOf("grids") + ".includes('seed2 failed: ')")
 	assert.LessOrEqual(t, eval[float64](b,
 		"document.querySelector('#grids table').getBoundingClientRect().right"), 390.0)

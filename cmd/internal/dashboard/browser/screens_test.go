@@ -36,7 +36,7 @@ func (b *tab) screen(name, theme string, width, height int64) {
 	call(b, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{
 		Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: theme}},
 	})
-	b.do(chromedp.EmulateViewport(width, height))
+	b.resize(width, height)
 	b.settle()
 	png, err := chromedp.Run(b.ctx, chromedp.CaptureScreenshot())
 	require.NoError(b.t, err)

@@ -150,6 +150,14 @@ func (b *tab) await(expression string) {
 	await(b.t, expression, func() bool { return eval[bool](b, "!!("+expression+")") })
 }
 
+// resize changes the viewport and waits until the page has the new width. The page runs in another
+// process than the one that answers the command.
+func (b *tab) resize(width, height int64) {
+	b.t.Helper()
+	b.do(chromedp.EmulateViewport(width, height))
+	b.await(fmt.Sprintf("matchMedia('(width: %dpx)').matches", width))
+}
+
 // settle waits two animation frames, so that pending updates are painted.
 func (b *tab) settle() {
 	b.t.Helper()
