@@ -187,8 +187,8 @@ func environment(dir string) error {
 			"the compiler in another directory", libc)
 	}
 
-	const script = `export CGO_CFLAGS="-I%s/include -idirafter /usr/include ${CGO_CFLAGS--g -O2}"
-export CGO_LDFLAGS="-L%[1]s/lib -L%s ${CGO_LDFLAGS--g -O2}"
+	const script = `export CGO_CFLAGS="-I%s/include -idirafter /usr/include ${CGO_CFLAGS--O2 -g}"
+export CGO_LDFLAGS="-L%[1]s/lib -L%s ${CGO_LDFLAGS--O2 -g}"
 `
 	return write(filepath.Join(dir, "env"), fmt.Appendf(nil, script, dir, libc))
 }
