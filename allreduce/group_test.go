@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/dptune/dpt/allreduce/fixed"
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // testTimeout only turns a hang into a failure. It allows for the race detector on a busy machine.
@@ -32,6 +33,7 @@ func testContext(t testing.TB) context.Context {
 
 func newTestNode(t testing.TB, change func(*Config)) *Node {
 	t.Helper()
+	testutil.Watchdog(t)
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	config := Config{

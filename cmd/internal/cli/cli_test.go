@@ -370,6 +370,7 @@ func TestFirstSignalCancels(t *testing.T) {
 
 // The test re-executes its own binary to observe the exit.
 func TestSecondSignalExits(t *testing.T) {
+	testutil.Watchdog(t)
 	const role = "CLI_TEST_SIGNALS"
 	if os.Getenv(role) != "" {
 		ctx, stop := WithSignals(context.Background(), "prog", os.Stderr, func() time.Duration { return time.Hour })
@@ -514,6 +515,7 @@ func TestConfigErrorQuotesNoSecretOfAnotherCommand(t *testing.T) {
 }
 
 func TestHungShutdownEnds(t *testing.T) {
+	testutil.Watchdog(t)
 	if os.Getenv("CLI_TEST_HANG") != "" {
 		WithSignals(context.Background(), "prog", os.Stderr, func() time.Duration { return 0 })
 		require.NoError(t, syscall.Kill(os.Getpid(), syscall.SIGTERM))

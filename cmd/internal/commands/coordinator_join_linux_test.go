@@ -13,6 +13,7 @@ import (
 )
 
 func TestTerminalShowsTokenAndKey(t *testing.T) {
+	testutil.Watchdog(t)
 	t.Setenv("DPT_TLS_DIR", t.TempDir())
 	screen := testutil.NewTerminal(t, 300)
 	args := []string{"--secret", testSecret, "--listen", "127.0.0.1:0", "--dashboard", "--out", t.TempDir()}

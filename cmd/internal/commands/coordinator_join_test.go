@@ -55,6 +55,7 @@ func TestSecretsAreNotRecorded(t *testing.T) {
 }
 
 func TestSecretFlagErrors(t *testing.T) {
+	testutil.Watchdog(t)
 	t.Setenv("DPT_TLS_DIR", t.TempDir())
 	t.Chdir(t.TempDir())
 	token := newTestToken(t)
@@ -72,6 +73,7 @@ func TestSecretFlagErrors(t *testing.T) {
 }
 
 func TestConfigErrorsQuoteNoSecret(t *testing.T) {
+	testutil.Watchdog(t)
 	t.Chdir(t.TempDir())
 	for _, config := range []string{
 		"secret = abcdef0123456789",
@@ -97,6 +99,7 @@ func freePeers(t *testing.T) string {
 
 // The replica with the wrong secret exits. The others name it, and proceed once it is corrected.
 func TestReplicasWithOtherSecrets(t *testing.T) {
+	testutil.Watchdog(t)
 	t.Setenv("DPT_TLS_DIR", t.TempDir())
 	peers := freePeers(t)
 	dir := t.TempDir()
@@ -130,6 +133,7 @@ func TestReplicasWithOtherSecrets(t *testing.T) {
 
 // startInsecure runs a coordinator without TLS until the test ends, and returns its port.
 func startInsecure(t *testing.T, args ...string) (port string) {
+	testutil.Watchdog(t)
 	_, port, _ = net.SplitHostPort(testutil.FreeAddr(t))
 
 	args = append(args, "--insecure", "--out", t.TempDir(), "--listen", "127.0.0.1:"+port,
@@ -177,6 +181,7 @@ func TestCachedAddressOfAnotherCluster(t *testing.T) {
 
 // A command without TLS flags finds the certificate of a coordinator that starts later.
 func TestLocalClientStartsFirst(t *testing.T) {
+	testutil.Watchdog(t)
 	t.Setenv("DPT_TLS_DIR", t.TempDir())
 	addr := testutil.FreeAddr(t)
 
@@ -196,6 +201,7 @@ func TestLocalClientStartsFirst(t *testing.T) {
 
 // A token stays in the log when the secret changes. Its holder may ignore the pin, but cannot join.
 func TestNewSecretInvalidatesTokens(t *testing.T) {
+	testutil.Watchdog(t)
 	t.Setenv("DPT_TLS_DIR", t.TempDir())
 	out := t.TempDir()
 	token := newTestToken(t)

@@ -42,6 +42,7 @@ func TestLifecycle(t *testing.T) {
 	writePairs(t, ".")
 
 	rapid.Check(t, func(rt *rapid.T) {
+		testutil.Watchdog(t)
 		require.NoError(rt, os.RemoveAll("runs"))
 		p := &project{outer: t}
 		p.Train(rt)

@@ -34,6 +34,7 @@ func newTaskPrompt(t *testing.T, name string) adapter.File {
 
 // The server's outputs must be byte-identical to those of dpt predict.
 func TestServeMatchesPredict(t *testing.T) {
+	testutil.Watchdog(t)
 	dir := t.TempDir()
 	cb := cmdtest.WritePrompt(t, dir, "cb.safetensors", newTaskPrompt(t, "cb"))
 	cmdtest.WritePrompt(t, dir, "copa.safetensors", cmdtest.NewPrompt(t))

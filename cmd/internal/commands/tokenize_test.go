@@ -14,6 +14,7 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 func TestTokenize(t *testing.T) {
@@ -49,6 +50,7 @@ func TestTokenizeFlushesOnError(t *testing.T) {
 
 // Input is processed as a stream, and an interrupt ends a blocked read.
 func TestTokenizeStreams(t *testing.T) {
+	testutil.Watchdog(t)
 	ctx, cancel := context.WithCancelCause(t.Context())
 	inReader, in := io.Pipe()
 	outReader, out := io.Pipe()

@@ -22,6 +22,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // service is a scripted jobs service. The browser tests cover the real one.
@@ -94,6 +95,7 @@ func serve(t *testing.T, s *service) string {
 
 func serveDashboard(t *testing.T, d *Dashboard) string {
 	t.Helper()
+	testutil.Watchdog(t)
 	mux := http.NewServeMux()
 	d.Register(mux.Handle)
 	server := httptest.NewServer(mux)

@@ -90,6 +90,7 @@ func serveModel(t testing.TB, modelDir string, change func(*Options)) *fixture {
 	s, err := Serve(l, o)
 	require.NoError(t, err)
 	t.Cleanup(func() {
+		testutil.Watchdog(t) // Not earlier, because a fuzzer may run for hours.
 		assert.NoError(t, s.Stop(testutil.HangLimit()))
 
 		o.Batcher.Close()
@@ -103,6 +104,7 @@ func serveModel(t testing.TB, modelDir string, change func(*Options)) *fixture {
 // status 0. Any goroutine may call it.
 func (f *fixture) send(method, path, body string, header ...string) (int, string) {
 	f.t.Helper()
+	testutil.Watchdog(f.t) // Each request starts the limit again, so a long stress test continues.
 	r, err := http.NewRequestWithContext(f.t.Context(), method, f.URL()+path, strings.NewReader(body))
 	if !assert.NoError(f.t, err) {
 		return 0, ""
