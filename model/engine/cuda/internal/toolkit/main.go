@@ -168,13 +168,10 @@ func library(dir string) error {
 	return write(source, text)
 }
 
-// environment writes the compiler's flags that give these files precedence over an installed toolkit.
+// environment writes cgo variables that give these files precedence over an installed toolkit.
 //
 // gorgonia.org/cu also adds the system's directories with -I and -L. A compiler with a C library of its
-// own, such as conda-forge's, would then mix the two, so the flags put its own first.
-//
-// The flags are part of CC. Go copies CGO_LDFLAGS into each package that uses cgo, so it would compile
-// everything that imports package net again.
+// own, such as conda-forge's, would then mix the two, so the variables put its own first.
 func environment(dir string) error {
 	cc, err := compiler()
 	if err != nil {
@@ -190,9 +187,10 @@ func environment(dir string) error {
 			"the compiler in another directory", libc)
 	}
 
-	const script = `export CC="${CC:-%s} -I%s/include -idirafter /usr/include -L%[2]s/lib -L%s` +
-		` -Wno-unused-command-line-argument"` + "\n" // Clang warns of -L when it does not link.
-	return write(filepath.Join(dir, "env"), fmt.Appendf(nil, script, strings.Join(cc, " "), dir, libc))
+	const script = `export CGO_CFLAGS="-I%s/include -idirafter /usr/include ${CGO_CFLAGS--O2 -g}"
+export CGO_LDFLAGS="-L%[1]s/lib -L%s ${CGO_LDFLAGS--O2 -g}"
+`
+	return write(filepath.Join(dir, "env"), fmt.Appendf(nil, script, dir, libc))
 }
 
 func command(args ...string) error {
