@@ -33,7 +33,7 @@ struct Page {
 	u32 cell_size = 16;
 	std::vector<Cell> cells = std::vector<Cell>(page_size / 16);
 
-	void split() {
+	[[gnu::noinline]] void split() {
 		cell_size /= 2;
 		cells.resize(2 * cells.size());
 		for (size_t i = cells.size() - 1; i > 0; i--) cells[i] = cells[i / 2];
@@ -43,14 +43,18 @@ struct Page {
 // Checked launches run on one thread at a time, under the driver's lock.
 struct Shadow {
 	std::unordered_map<uintptr_t, Page> pages;
-	uintptr_t recent_number = 0;
-	Page *recent = nullptr;
+
+	// The lanes of a warp often access different pages, and a lookup in the map needs a division.
+	struct Recent {
+		uintptr_t number = 0;
+		Page *page = nullptr;
+	} recent[1024];
 
 	Page &page_of(const char *p) {
 		uintptr_t number = (uintptr_t)p / page_size;
-		if (number != recent_number) recent = &pages[number];
-		recent_number = number;
-		return *recent;
+		Recent &r = recent[number % std::size(recent)];
+		if (r.number != number) r = {number, &pages[number]};
+		return *r.page;
 	}
 };
 Shadow &shadow = *new Shadow;
@@ -79,32 +83,51 @@ std::string threads_of(const Access &a) {
 	return "thread " + std::to_string(32 * a.warp + a.lane) + block;
 }
 
-} // namespace
+Access access_of(const Warp &w, const Instruction &in, int lane) {
+	return {in.line, int(w.block->number), w.block->barriers, u16(w.barriers), s8(w.index), s8(lane)};
+}
 
-void forget_accesses() { shadow = Shadow(); }
+bool is_shared(const Block &b, const char *p) { return size_t(p - b.shared) < sizeof b.shared; }
 
-void check_race(const Warp &w, const Instruction &in, int lane, const char *p, u32 size, bool writes) {
-	const Block &b = *w.block;
-	bool shared = size_t(p - b.shared) < sizeof b.shared;
-	Access now{in.line, int(b.number), b.barriers, u16(w.barriers), s8(w.index), s8(lane)};
-	auto report = [&](const Access &earlier, const char *did) {
-		fail(w, in, lane, (writes ? "writes " : "reads ") + (shared ? "shared memory" : describe(p) + ",") + " that " +
-		                      threads_of(earlier) + did + " at line " + std::to_string(earlier.line) +
-		                      ", with no barrier between");
-	};
+[[noreturn, gnu::noinline]] void report(const Warp &w, const Instruction &in, int lane, const char *p, bool writes,
+    const Access &earlier, const char *did) {
+	std::string place = is_shared(*w.block, p) ? "shared memory" : describe(p) + ",";
+	fail(w, in, lane,
+	    (writes ? "writes " : "reads ") + place + " that " + threads_of(earlier) + did + " at line " +
+	        std::to_string(earlier.line) + ", with no barrier between");
+}
 
+[[gnu::always_inline]] inline void record(
+    const Warp &w, const Instruction &in, Access now, const char *p, u32 size, bool writes) {
+	bool shared = is_shared(*w.block, p);
 	Page &page = shadow.page_of(p);
 	while (page.cell_size > size) page.split();
 	int shift = __builtin_ctz(page.cell_size);
 	Cell *cell = &page.cells[(uintptr_t)p % page_size >> shift];
 
 	for (Cell *end = cell + (size >> shift); cell < end; cell++) {
-		if (is_unordered(cell->write, now, shared)) report(cell->write, " wrote");
+		if (is_unordered(cell->write, now, shared)) report(w, in, now.lane, p, writes, cell->write, " wrote");
 		bool concurrent_read = is_unordered(cell->read, now, shared);
-		if (writes && concurrent_read) report(cell->read, " read");
+		if (writes && concurrent_read) report(w, in, now.lane, p, writes, cell->read, " read");
 
 		if (writes) cell->write = now;
 		else cell->read = concurrent_read ? merged(cell->read, now) : now;
+	}
+}
+
+} // namespace
+
+void forget_accesses() { shadow = Shadow(); }
+
+void check_race(const Warp &w, const Instruction &in, int lane, const char *p, u32 size, bool writes) {
+	record(w, in, access_of(w, in, lane), p, size, writes);
+}
+
+void check_races(const Warp &w, const Instruction &in, char *const *pointers, u32 size, bool writes) {
+	Access now = access_of(w, in, 0);
+	EACH_ACTIVE_LANE {
+		now.lane = lane;
+		record(w, in, now, pointers[lane], size, writes);
 	}
 }
 

@@ -92,8 +92,10 @@ constexpr int whole_warp = -1;
     Result result = launch_failed);
 
 // check_race records an access and fails if it races with an earlier one. size is a power of two of
-// at most 16, and p is aligned to it. forget_accesses starts a new launch.
+// at most 16, and p is aligned to it. check_races does so for each active lane, which is faster than a
+// call for each. forget_accesses starts a new launch.
 void check_race(const Warp &w, const Instruction &in, int lane, const char *p, u32 size, bool writes);
+void check_races(const Warp &w, const Instruction &in, char *const *pointers, u32 size, bool writes);
 void forget_accesses();
 
 } // namespace emulated
