@@ -14,6 +14,8 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/fixture"
+	"github.com/dptune/dpt/coordinator/internal/fsm/fsmpb"
+	"github.com/dptune/dpt/coordinator/internal/replica"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
 	"github.com/dptune/dpt/coordinator/job"
 )
@@ -26,7 +28,7 @@ func (f *fleet) claimFailure(w *tracker.Worker, generation ids.Generation, step 
 
 // failure returns the reason for which the job has failed, once the proposals are applied.
 func (f *fleet) failure() string {
-	for f.leader.inFlight > 0 {
+	for f.awaitsProposal() {
 		f.react()
 	}
 	failure := f.leader.node.Status().Failure
@@ -68,7 +70,14 @@ func TestSecondFailureFailsJob(t *testing.T) {
 			f.claimFailure(claimant, f.leader.run.gen.number, f.step)
 			require.False(t, f.leader.run.failing, "the claimant has confirmed its own claim")
 
+			// Raft may apply the failure before the leader has finished with the claim.
+			f.leader.submit = func(e *fsmpb.Entry) replica.Proposal {
+				p := f.leader.node.Propose(e)
+				require.NoError(t, p.Wait())
+				return p
+			}
 			f.claimFailure(other, f.leader.run.gen.number, f.step)
+			assert.True(t, f.leader.done)
 			assert.Equal(t, "example 7: NaN", f.failure())
 			assert.Empty(t, f.ended)
 		})

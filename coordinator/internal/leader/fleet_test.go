@@ -27,6 +27,7 @@ import (
 	"github.com/dptune/dpt/coordinator/internal/steptime"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/optim"
 )
 
@@ -176,6 +177,7 @@ func startFleet(t testing.TB, j *job.Job, n *replica.Node, workers int) *fleet {
 
 func emptyFleet(t testing.TB, j *job.Job, n *replica.Node, workers int) *fleet {
 	t.Helper()
+	testutil.Watchdog(t)
 	f := &fleet{
 		t:        t,
 		leader:   fleetLeader(t, j, n, workers),
@@ -322,6 +324,10 @@ func (f *fleet) report(p *coordpb.Plan) *coordpb.Report {
 	}
 	return r
 }
+
+// awaitsProposal reports whether the leader waits for a proposal's outcome. Once it has seen the end of
+// the job in the log, it ignores all events, including the outcome of the proposal that ended it.
+func (f *fleet) awaitsProposal() bool { return f.leader.inFlight > 0 && !f.leader.done }
 
 // react delivers the next applied proposal to the leader.
 func (f *fleet) react() {

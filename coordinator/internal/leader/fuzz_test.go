@@ -55,7 +55,7 @@ func FuzzWorkerMessage(f *testing.F) {
 			}
 		}
 
-		for fleet.leader.inFlight > 0 {
+		for fleet.awaitsProposal() {
 			fleet.deliver(Event{proposal: <-fleet.proposal})
 		}
 
