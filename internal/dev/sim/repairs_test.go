@@ -90,6 +90,8 @@ func TestFollowerThatWasKilledAtTheEndFinishesAlone(t *testing.T) {
 		plan.WaitTimeout = time.Minute
 		plan.Faults = []Fault{
 			{For: 30 * time.Second, Kind: CrashAtPoint, Host: "c3", Point: outputs.BeforeResults, Count: 1},
+			// Only a majority must have a large state when it commits. This makes c3 part of that majority.
+			{For: 30 * time.Second, Kind: SlowLink, Host: "c2", Count: 20},
 		}
 		assert.Contains(t, strings.Join(mustPass(t, plan).Trace, "\n"), "c3.2 has finished")
 	}
