@@ -12,48 +12,63 @@ template <Space space> static bool is_valid(const Block &b, u64 from, u64 size) 
 	return from / window_size < max_windows && from % window_size + size <= b.sizes[from / window_size];
 }
 
-template <Space space>
-[[gnu::noinline]] static void check_lanes(Warp &w, const Instruction &in, const u64 *at, u32 size, const u32 *on) {
+template <Space space, class Address>
+[[gnu::noinline]] static void check_lanes(Warp &w, const Instruction &in, const Address *at, u32 size, const u32 *on) {
 	for (int lane = 0; lane < 32; lane++) {
 		if (!on[lane]) continue;
 		if (at[lane] % size) fail(w, in, lane, "accesses a misaligned address", misaligned_address);
 		if (is_valid<space>(*w.block, at[lane], size)) continue;
 
-		std::string where = space == Global ? describe((void *)at[lane])
+		std::string where = space == Global ? describe((void *)u64(at[lane]))
 		    : space == Shared               ? "memory outside a shared variable"
 		                                    : "memory outside its argument";
 		fail(w, in, lane, "accesses " + where, illegal_address);
 	}
 }
 
-template <Space space>
-void resolve(Warp &w, const Instruction &in, const int *address, u32 size, const u32 *on, char **__restrict pointers) {
-	int base = address[0], is_wide = address[1], offset = address[2];
-	u64 at[32];
-	if (is_wide) {
-		EACH_LANE at[lane] = w.reg<u64>(base)[lane] + offset;
-	} else {
-		EACH_LANE at[lane] = u32(w.reg(base)[lane] + offset);
-	}
+template <Space space, class Address>
+static void resolve_from(Warp &w, const Instruction &in, const Address *base, int offset, u32 size, const u32 *on,
+    char **__restrict pointers) {
+	Address at[32];
+	EACH_LANE at[lane] = base[lane] + offset;
 
 	// Usually all lanes access one allocation, so one check of their range suffices.
-	u64 any_bits = 0, low = ~0ull, high = 0;
+	Address any_bits = 0, low = -1, high = 0;
 	EACH_LANE {
-		u64 keep = -u64(on[lane] != 0);
+		Address keep = -Address(on[lane] != 0);
 		any_bits |= at[lane] & keep;
 		low = std::min(low, at[lane] | ~keep);
 		high = std::max(high, at[lane] & keep);
 	}
-	if (any_bits & (size - 1) || high >= generic_shared || !is_valid<space>(*w.block, low, high - low + size))
+	if (any_bits & (size - 1) || high >= generic_shared || !is_valid<space>(*w.block, low, u64(high) - low + size))
 		check_lanes<space>(w, in, at, size, on);
 
 	const char *origin = space == Global ? nullptr : space == Shared ? w.block->shared : w.block->launch->args.data();
 	EACH_LANE pointers[lane] = (char *)((u64)origin + at[lane]);
 }
 
+template <Space space>
+void resolve(Warp &w, const Instruction &in, const int *address, u32 size, const u32 *on, char **__restrict pointers) {
+	int base = address[0], is_wide = address[1], offset = address[2];
+	if (is_wide) resolve_from<space>(w, in, w.reg<u64>(base), offset, size, on, pointers);
+	else resolve_from<space>(w, in, w.reg(base), offset, size, on, pointers);
+}
+
 template void resolve<Global>(Warp &, const Instruction &, const int *, u32, const u32 *, char **);
 template void resolve<Shared>(Warp &, const Instruction &, const int *, u32, const u32 *, char **);
 template void resolve<Param>(Warp &, const Instruction &, const int *, u32, const u32 *, char **);
+
+template <class Address> static const char *common_argument(const Block &b, const Address *base, int offset, u32 size) {
+	Address differences = 0, at = base[0] + offset;
+	EACH_LANE differences |= base[lane] ^ base[0];
+	return differences || at & (size - 1) || !is_valid<Param>(b, at, size) ? nullptr : b.launch->args.data() + at;
+}
+
+const char *common_argument(Warp &w, const int *address, u32 size) {
+	int base = address[0], is_wide = address[1], offset = address[2];
+	return is_wide ? common_argument(*w.block, w.reg<u64>(base), offset, size)
+	               : common_argument(*w.block, w.reg(base), offset, size);
+}
 
 void pack(Warp &w, const Instruction &in) {
 	const u32 *low = w.reg(in.operands[1]), *high = w.reg(in.operands[2]);
