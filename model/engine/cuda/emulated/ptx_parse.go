@@ -13,8 +13,9 @@ import (
 // The files ptx_*.go translate NVRTC's PTX to C++ for the emulated GPU.
 //
 // The output has one function per distinct opcode, which acts on all 32 lanes of a warp, and one
-// table of instructions per kernel. That compiles in seconds, unlike a function per kernel. Only
-// the subset of PTX that the engine's kernels use is supported, and anything else is an error.
+// table of instructions per kernel. That compiles in seconds, unlike a function per kernel. In small
+// kernels, each run of arithmetic gets a function too. Only the subset of PTX that the engine's
+// kernels use is supported, and anything else is an error.
 //
 // See https://docs.nvidia.com/cuda/parallel-thread-execution/ for the semantics.
 

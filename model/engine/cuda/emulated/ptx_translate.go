@@ -10,6 +10,7 @@ import (
 type translator struct {
 	forms   []form
 	indexes map[formKey]int
+	fused   map[string]int // indexes by the body of the function
 	tables  strings.Builder
 }
 
@@ -22,7 +23,7 @@ type formKey struct {
 // translatePTX returns a C++ file that registers the kernels of the PTX modules with the emulated
 // driver. It includes "cuda/instructions.h".
 func translatePTX(modules ...[]byte) ([]byte, error) {
-	t := &translator{indexes: map[formKey]int{}}
+	t := &translator{indexes: map[formKey]int{}, fused: map[string]int{}}
 	for _, module := range modules {
 		kernels, err := parse(string(module))
 		if err != nil {
@@ -43,7 +44,7 @@ func translatePTX(modules ...[]byte) ([]byte, error) {
 
 	source = append(source, "\nstatic const Form forms[] = {\n"...)
 	for _, f := range t.forms {
-		source = fmt.Appendf(source, "\t{%s, %s},\n", f.function, f.kind)
+		source = fmt.Appendf(source, "\t{%s, %s, %d},\n", f.function, f.kind, f.fused)
 	}
 	source = append(source, "};\n\n"...)
 
@@ -53,14 +54,24 @@ func translatePTX(modules ...[]byte) ([]byte, error) {
 // addKernel writes a kernel's program as the text of integers that Kernel::program decodes.
 func (t *translator) addKernel(k *kernel) error {
 	slots := newFrame(k)
-	var code []byte
-	for _, in := range k.code {
-		index, operands, err := t.encode(k, slots, in)
+	indexes, operands, forms := make([]int, len(k.code)), make([][]int, len(k.code)), make([]form, len(k.code))
+	for pc, in := range k.code {
+		var err error
+		indexes[pc], operands[pc], err = t.encode(k, slots, in)
 		if err != nil {
 			return fmt.Errorf("line %d: %w", in.line, err)
 		}
-		code = appendInts(code, index, in.line, len(operands))
-		code = append(appendInts(code, operands...), '\n')
+		forms[pc] = t.forms[indexes[pc]]
+	}
+
+	runs := fusibleRuns(k, forms)
+	var code []byte
+	for pc, in := range k.code {
+		if end, startsRun := runs[pc]; startsRun {
+			indexes[pc] = t.indexOfFused(fusedBody(k, slots, forms, pc, end), end-pc)
+		}
+		code = appendInts(code, indexes[pc], in.line, len(operands[pc]))
+		code = append(appendInts(code, operands[pc]...), '\n')
 	}
 
 	header := appendInts(nil, slots.size, len(k.sharedSizes))
@@ -135,6 +146,17 @@ func (t *translator) indexOf(key formKey) (int, error) {
 	t.indexes[key] = len(t.forms)
 	t.forms = append(t.forms, f)
 	return t.indexes[key], nil
+}
+
+// indexOfFused returns the index of the form that executes length instructions with the given body.
+func (t *translator) indexOfFused(body string, length int) int {
+	if _, exists := t.fused[body]; !exists {
+		t.fused[body] = len(t.forms)
+		function := fmt.Sprint("fused", len(t.forms))
+		definition := fmt.Sprintf("static void %s(Warp &w, const Instruction &) {\n%s}\n", function, body)
+		t.forms = append(t.forms, form{kind: "Plain", function: function, definition: definition, fused: length - 1})
+	}
+	return t.fused[body]
 }
 
 func appendInts(text []byte, values ...int) []byte {

@@ -62,6 +62,7 @@ const Instruction *run_path(Warp &w, const Instruction *code, int pc, int join) 
 
 		if (in.form.run) {
 			in.form.run(w, in);
+			pc += in.form.fused;
 		} else if (in.form.kind == Branch) {
 			u32 taken = lanes_taking(w, in);
 			if (!taken) continue;
