@@ -135,7 +135,7 @@ const transportError = `context canceled|rpc error|transport|dial tcp`
 // After a job has ended and its coordinator has exited, every page says only that.
 func TestEndOfJob(t *testing.T) {
 	addr := freeAddresses(t, 1)[0]
-	coordinator := start(t, "dpt-coord", append(demo, "--steps", "10", "--eval-every", "5",
+	coordinator := start(t, "dpt-coord", append(demo, "--steps", "10", "--eval-every", "5", "--max-eval-samples", "6",
 		"--batch-size", "4", "--nodes", "2", "--dashboard", "--listen", addr, "--out", t.TempDir())...)
 	own := open(t, pageOf(t, coordinator))
 	own.await(`document.querySelector('h1 .pill.waiting')`)

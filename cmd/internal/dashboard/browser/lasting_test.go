@@ -101,7 +101,7 @@ func TestReportFitsADesktopAndSortsCounts(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, start(t, "dpt", append(strings.Fields("sweep --tasks cb,rte --methods dpt,pt,lora --seeds 1,2 "+
 		"--steps 2 --eval-every 1 --prompt-length 2 --bottleneck 1 --batch-size 1 --max-source-length 16 "+
-		"--max-target-length 4 --threads 1"), "--out", dir)...).Wait())
+		"--max-target-length 4 --max-eval-samples 6 --threads 1"), "--out", dir)...).Wait())
 
 	b := open(t, "file://"+filepath.Join(dir, "report.html"))
 	assert.True(t, eval[bool](b, "(e => e.scrollWidth <= e.clientWidth)(document.querySelector('.scroll'))"))
