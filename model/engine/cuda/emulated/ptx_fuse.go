@@ -7,9 +7,9 @@ import (
 	"strings"
 )
 
-// maxFusedKernel is the number of instructions above which a kernel is not fused, because it would
-// take longer to compile than it saves. The kernels of the matmul trials are smaller, and would
-// otherwise take half of the emulator's time.
+// maxFusedKernel is the number of instructions above which a kernel is not fused, because each fused
+// run adds to the time that the emulator takes to compile. The kernels of the matmul trials are
+// smaller. Unfused, they would take half of the time of all launches in the tests.
 const maxFusedKernel = 400
 
 // fusibleRuns maps the start of each run of arithmetic instructions to its end. No branch leads into
@@ -71,7 +71,7 @@ func fusedBody(k *kernel, slots *frame, forms []form, start, end int) string {
 	}
 
 	var arrays, puts strings.Builder
-	for _, life := range lifetimes(k) {
+	for _, life := range slots.lifetimes {
 		if !slices.Contains(written, life.register) || life.local && life.last < end {
 			continue
 		}
