@@ -22,7 +22,8 @@ import (
 //	0.8           8                 6, which is 7 without some fields; see package replica
 //	0.9 to 0.11   9                 7
 //	0.12          10                7
-//	0.13          11                7
+//	0.13          11                8
+//	0.14          12                8
 //
 // A run keeps the format with which it started, so a migration must leave its own result unchanged.
 
