@@ -79,7 +79,7 @@ jobs:
       - if: matrix.suite == 'readme-test manifests'
         run: |
           sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
-          .ci/run readme-test manifests
+          .ci/run --keep-going readme-test manifests
       - if: runner.os == 'Linux' && matrix.suite != 'readme-test manifests'
         env:
           SUITE: ${{ matrix.suite }}
