@@ -22,10 +22,12 @@ def markdown(results: dict[str, Any]) -> str:
     for (shape, job), systems in by_job.items():
         if ours := systems.get("dpt"):
             peers = {mode: systems[mode]["ms"] for mode in MODES if mode in systems}
+            ratio = f"{min(peers.values()) / ours['ms']:.2f}" if peers else "–"
+            if 0 < len(peers) < len(MODES):  # A missing mode may be the fastest.
+                ratio = "≤ " + ratio
             rows.append([
                 shape, job, f"{ours['ms']:.1f}", "–" if ours["idle"] is None else f"{ours['idle']:.0%}",
-                *(f"{peers[mode]:.1f}" if mode in peers else "–" for mode in MODES),
-                f"{min(peers.values()) / ours['ms']:.2f}" if len(peers) == len(MODES) else "–"])
+                *(f"{peers[mode]:.1f}" if mode in peers else "–" for mode in MODES), ratio])
 
     caption = "Measured on {gpu}, in {dtype},\nwith {versions}. All models have random weights.".format(**results)
     return "\n".join([caption, "", *("| " + " | ".join(row) + " |" for row in rows)])
