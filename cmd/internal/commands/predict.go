@@ -225,9 +225,9 @@ func (f *predictOptions) run(ctx context.Context, cmd *cli.Command, schema *pipe
 		return p.predictTable(ctx, name, in)
 	}
 
-	lines, err := dataset.OpenLines(cli.ContextReader(ctx, in), reading.Dialect)
+	lines, err := openLineReader(ctx, name, in, reading.Dialect)
 	if err != nil {
 		return err
 	}
-	return p.predictLines(ctx, &lineReader{Lines: lines, name: name})
+	return p.predictLines(ctx, lines)
 }

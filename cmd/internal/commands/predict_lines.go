@@ -20,13 +20,21 @@ import (
 // lineReader reads the lines of an input, and names their positions in errors.
 type lineReader struct {
 	*dataset.Lines
+	source *cli.Reader
 	name   string // input name for error messages
 	number int    // one-based number of the last line returned
 }
 
+// newLineReader reads UTF-8.
 func newLineReader(ctx context.Context, name string, r io.Reader) *lineReader {
-	lines, _ := dataset.OpenLines(cli.ContextReader(ctx, r), dataset.Dialect{}) // Only an encoding can be invalid.
-	return &lineReader{Lines: lines, name: name}
+	in, _ := openLineReader(ctx, name, r, dataset.Dialect{}) // Only an encoding can be invalid.
+	return in
+}
+
+func openLineReader(ctx context.Context, name string, r io.Reader, dialect dataset.Dialect) (*lineReader, error) {
+	source := cli.ContextReader(ctx, r)
+	lines, err := dataset.OpenLines(source, dialect)
+	return &lineReader{Lines: lines, source: source, name: name}, err
 }
 
 // next returns the next line without its line ending, or io.EOF after the last line. The line is valid

@@ -171,8 +171,8 @@ func (r *remarks) add(line []byte, number int) (found bool) {
 	return r.first > 0 && r.hasObject && !r.hasText
 }
 
-// predictLines batches the lines that are already available, which gives full throughput for files
-// and low latency for interactive pipes.
+// predictLines fills each batch unless the input pauses, which gives full throughput for files and
+// pipes, and low latency for a person or a program that waits for each answer.
 func (p *predictor) predictLines(ctx context.Context, in *lineReader) error {
 	var inputs []*pipeline.Input
 	var first, last int // These are the numbers of their lines.
@@ -194,6 +194,12 @@ func (p *predictor) predictLines(ctx context.Context, in *lineReader) error {
 		return err
 	}
 
+	var failure error
+	in.source.OnPause = func() error {
+		failure = flush()
+		return failure
+	}
+
 	next := in.nextJSON
 	if p.format == "text" {
 		next = in.next
@@ -203,16 +209,19 @@ func (p *predictor) predictLines(ctx context.Context, in *lineReader) error {
 	emptyLine := 0
 	var remarks remarks
 	for {
-		if len(inputs) == pipeline.BatchSize || in.WouldBlock() {
+		if len(inputs) == pipeline.BatchSize {
 			if err := flush(); err != nil {
 				return err
 			}
 		}
 
 		line, err := next()
-		if err == io.EOF {
+		switch {
+		case failure != nil:
+			return failure
+		case errors.Is(err, io.EOF):
 			return flush()
-		} else if err != nil {
+		case err != nil:
 			return errors.Join(flush(), err)
 		}
 

@@ -43,14 +43,16 @@ func tokenize(in *lineReader, tok tokenizer.Tokenizer, eos bool, w io.Writer) (e
 	// Flush earlier output even if a line is invalid.
 	defer func() { err = errors.Join(err, out.Flush()) }()
 
+	in.source.OnPause = func() error {
+		if out.Flush() != nil {
+			return io.EOF // bufio keeps the error, and the deferred Flush returns it.
+		}
+		return nil
+	}
+
 	var text string
 	encoder := json.NewEncoder(out)
 	for {
-		if in.WouldBlock() {
-			if err := out.Flush(); err != nil {
-				return nil // bufio keeps the error; the deferred Flush returns it
-			}
-		}
 		line, err := in.next()
 		if err == io.EOF {
 			return nil
