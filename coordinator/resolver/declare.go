@@ -260,7 +260,7 @@ func (r *Request) evaluationSettings() []Setting {
 		Name: "metric-for-best", Field: &r.MetricForBest, NotZero: true, Alias: "metric-for-best-model",
 		Help: "select the best step by `METRIC`: a metric of the task, first (the task's first metric), mean or " +
 			"loss",
-		Default: "first, or mean for a linear head and recipe demo",
+		Default: "loss for generated text outside SuperGLUE, mean for a linear head and recipe demo, or else first",
 	}, {
 		Name: "eval-first", Field: &r.EvalFirst,
 		Help:    "also evaluate before the first step",

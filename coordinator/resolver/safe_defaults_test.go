@@ -2,6 +2,7 @@ package resolver_test
 
 import (
 	"fmt"
+	"log/slog"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -62,6 +63,40 @@ func TestTheUntunedModelIsACandidate(t *testing.T) {
 		}
 		assert.Equal(t, c.want, resolve(t, c.request, job.EncoderDecoder).EvalFirst, name)
 	}
+}
+
+func TestTheLossSelectsGeneratedText(t *testing.T) {
+	type request = resolver.Request
+	for name, c := range map[string]struct {
+		request request
+		want    string
+	}{
+		"text":               {request{Task: "pairs"}, job.MetricLoss},
+		"the paper's recipe": {request{Task: "pairs", Recipe: resolver.Paper}, job.MetricLoss},
+		"a mixture":          {request{Task: "cb,pairs"}, job.MetricLoss},
+		"a choice":           {request{Task: "pairs", MetricForBest: "f1"}, "f1"},
+		"labels":             {request{Task: "cb"}, job.MetricFirst},
+		"SuperGLUE's text":   {request{Task: "record"}, job.MetricFirst},
+	} {
+		c.request.Model = "t5"
+		c.request.Data = "data"
+		assert.Equal(t, c.want, resolve(t, c.request, job.EncoderDecoder).MetricForBest, name)
+	}
+}
+
+func TestOnlyAChosenLossNeedsAValidationSplit(t *testing.T) {
+	data := filepath.Join(t.TempDir(), "train.jsonl")
+	testutil.WriteFile(t, data, []byte(`{"x": "the cat", "y": "a dog"}`))
+	load := func(metric string) error {
+		columns := &resolver.Columns{Text: []string{"x"}, Target: "y"}
+		request := resolver.Request{Model: tiny.Name, Data: data, Columns: columns, MetricForBest: metric}
+		resolved, err := resolver.Load(t.Context(), request, nil)
+		require.NoError(t, err)
+		_, err = job.Load(resolved, slog.New(slog.DiscardHandler))
+		return err
+	}
+	assert.NoError(t, load(""))
+	assert.ErrorContains(t, load(job.MetricLoss), "no split to evaluate")
 }
 
 func TestDefaultMetricsReadTheScript(t *testing.T) {

@@ -58,6 +58,7 @@ func settingsOf(r *finishedRun, names fileNames) settings {
 	// These tell releases apart. Where they change the examples, the digests differ too.
 	delete(s, "format")
 	delete(s, "reading")
+	delete(s, "auto_metric") // It has no effect on a run that was evaluated.
 
 	// An input is identified by its contents. The model names a section, and the scored rows a column.
 	for _, name := range []string{"model", "val_data", "eval_split", "task_configs", "initial_adapter"} {
