@@ -1,6 +1,7 @@
 package dataset
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -40,33 +41,63 @@ func SplitOfFile(file string) string {
 	return split
 }
 
-// filesBeside lists the files of a split in the data set to which a known file belongs. dir is the task's
-// directory, to which that file's name is relative.
-func filesBeside(fsys fs.FS, dir string, task Task, known, split string) ([]string, error) {
-	file := path.Join(dir, known)
-	if task.spec.holdsSplit(fsys, file, split) {
-		return []string{file}, nil
+// beside lists the files of a split that belong to the known ones, which stand for the given role and may be
+// nil. It returns an error if none does. A doubtful file, such as shop_test.csv beside shop.csv, may as well be
+// a part of the known one. It is therefore never read, but no other candidate is certain beside it.
+func (s search) beside(known []string, role, split string) (likely [][]string, doubtful []string, err error) {
+	if known == nil {
+		likely, err = s.plainNames(split)
+		return likely, nil, err
 	}
 
-	alike, err := namedAlike(fsys, file, split)
-	if err != nil || len(alike) == 1 {
-		return alike, err
+	file := known[0]
+	alike, err := namedAlike(s.fsys, file, split)
+	if err != nil {
+		return nil, nil, err
 	}
-	if len(alike) == 0 && takesDefaultNames(fsys, dir, task, known) {
-		names, err := filesByDefaultName(fsys, dir, task, split)
-		if !slices.Contains(names, file) {
-			return names, err
+	for _, name := range withoutCopies(alike, path.Ext(file)) {
+		likely = append(likely, []string{name})
+	}
+
+	if cmp.Or(role, splitTrain) == splitTrain && (!s.hasPlainTraining() || alike == nil && s.isVariant(file)) {
+		var plain [][]string
+		plain, err = s.plainNames(split)
+		isListed := func(files []string) bool { return files[0] == file || slices.Contains(alike, files[0]) }
+		likely = append(likely, slices.DeleteFunc(plain, isListed)...)
+	}
+
+	var others []string
+	for _, name := range similarFiles(s.fsys, path.Dir(file), split) {
+		if name != file {
+			others = append(others, name)
+		}
+		if name != file && alike == nil && IsDataFile(name) && shareWord(name, file) {
+			doubtful = append(doubtful, name)
 		}
 	}
-
-	others := slices.DeleteFunc(similarFiles(fsys, path.Dir(file), split), func(name string) bool {
-		return name == displayPath(fsys, file)
-	})
-	return nil, &missingSplitError{"no file clearly belongs to " + displayPath(fsys, file), others}
+	isNamed := s.namedFile != "" || s.fileOf(splitTrain) != ""
+	if likely == nil && (err == nil || isNamed && errors.Is(err, fs.ErrNotExist)) {
+		reason := fmt.Sprintf("%s does not mark that split, and no other file clearly belongs to it",
+			displayPath(s.fsys, file))
+		err = newMissingSplitError(s.fsys, reason, others)
+	}
+	return likely, doubtful, err
 }
 
-// namedAlike lists the other files that are named like file, but after the given split. If some of them
-// also have its extension, it lists only those.
+// hasPlainTraining reports whether there is a file such as train.csv, to which the other plain names belong.
+func (s search) hasPlainTraining() bool {
+	files, _ := s.plainNames(splitTrain) // A file of an unknown format is no data set.
+	return files != nil
+}
+
+// isVariant reports whether a training file is train.csv, or shares its plain names as train_100.csv does.
+// So does that of a task config, which names only the files that lack a plain name.
+func (s search) isVariant(file string) bool {
+	train := s.fileOf(splitTrain)
+	return train != "" && !strings.HasPrefix(train, "./") || SplitOfFile(file) == splitTrain && !namesDataSet(file)
+}
+
+// namedAlike lists the other files that are named like file, but after the given split.
 func namedAlike(fsys fs.FS, file, split string) (alike []string, _ error) {
 	named, pattern := splitPattern(file)
 	if named == "" || shardName.MatchString(pattern) {
@@ -84,32 +115,43 @@ func namedAlike(fsys fs.FS, file, split string) (alike []string, _ error) {
 			alike = append(alike, name)
 		}
 	}
-
-	hasExtension := func(name string) bool { return path.Ext(name) == path.Ext(file) }
-	if slices.ContainsFunc(alike, hasExtension) {
-		alike = slices.DeleteFunc(alike, func(name string) bool { return !hasExtension(name) })
-	}
 	return alike, nil
 }
 
-// takesDefaultNames reports whether files such as test.csv belong to a known file. Beside a train.csv,
-// they belong to that one and its variants, such as train_100.csv, but not to shop_train.csv.
-func takesDefaultNames(fsys fs.FS, dir string, task Task, known string) bool {
-	isFromConfig := !strings.HasPrefix(known, "./") // A config names only the files that lack a default name.
-	switch {
-	case isFromConfig, SplitOfFile(known) == splitTrain && !namesDataSet(known):
-		return true
-	case known != task.spec.fileOf(splitTrain):
-		return false
-	}
-	other, _ := filesByDefaultName(fsys, dir, task, splitTrain) // An unreadable file is no data set.
-	return other == nil
+// withoutCopies omits a file that also exists with the given extension, because data sets are often published
+// in several formats. It omits a .txt file beside tables too, which it may only describe.
+func withoutCopies(names []string, extension string) []string {
+	return slices.DeleteFunc(slices.Clone(names), func(name string) bool {
+		return path.Ext(name) != extension && slices.ContainsFunc(names, func(other string) bool {
+			isCopy := path.Ext(other) == extension && strings.EqualFold(stemOf(other), stemOf(name))
+			return isCopy || IsTextFile(name) && !IsTextFile(other)
+		})
+	})
+}
+
+// stemOf returns the name of a file without its directory, its extensions and the number of a shard.
+func stemOf(file string) string {
+	stem, _, _, _ := rows.FormatOf(path.Base(file))
+	return shardName.ReplaceAllString(stem, "$1")
+}
+
+// shareWord reports whether the names of two files have a word in common, other than that of a split.
+func shareWord(a, b string) bool {
+	words := letters.FindAllString(stemOf(b), -1)
+	return slices.ContainsFunc(letters.FindAllString(stemOf(a), -1), func(word string) bool {
+		isWord := func(other string) bool { return strings.EqualFold(word, other) }
+		return canonicalSplit(word) == "" && slices.ContainsFunc(words, isWord)
+	})
 }
 
 // missingSplitError reports that no file is certain to hold a split. It lists those that may.
 type missingSplitError struct {
 	reason string
 	found  []string
+}
+
+func newMissingSplitError(fsys fs.FS, reason string, names []string) error {
+	return &missingSplitError{reason, splitFiles{fsys: fsys, names: names}.paths()}
 }
 
 func (e *missingSplitError) Unwrap() error { return fs.ErrNotExist }
@@ -145,13 +187,13 @@ func CheckOneDataSet(fsys fs.FS, task Task, split string) error {
 	var found []string
 	hasSeveral := false
 	for _, s := range slices.Compact([]string{canonicalSplit(split), splitTrain}) {
-		plain, _ := filesByDefaultName(in, dir, task, s) // Reading the split reports the error.
+		plain, _ := search{task.spec, in, dir}.plainNames(s) // Reading the split reports the error.
 		files := similarFiles(in, dir, s)
 		found = append(found, files...)
 		hasSeveral = hasSeveral || plain != nil && slices.ContainsFunc(files, namesDataSet)
 	}
 	if hasSeveral {
-		return &missingSplitError{displayPath(in, dir) + " has the splits of several data sets", found}
+		return newMissingSplitError(in, displayPath(in, dir)+" has the splits of several data sets", found)
 	}
 	return nil
 }
@@ -169,7 +211,7 @@ func similarFiles(fsys fs.FS, dir, split string) (names []string) {
 	for _, e := range entries {
 		name := path.Join(dir, e.Name())
 		if !e.IsDir() && SplitOfFile(name) == split {
-			names = append(names, displayPath(fsys, name))
+			names = append(names, name)
 		}
 		if canonicalSplit(e.Name()) != split {
 			continue
@@ -178,7 +220,7 @@ func similarFiles(fsys fs.FS, dir, split string) (names []string) {
 		inner, _ := fs.ReadDir(fsys, name)
 		for _, file := range inner {
 			if IsDataFile(file.Name()) {
-				names = append(names, displayPath(fsys, path.Join(name, file.Name())))
+				names = append(names, path.Join(name, file.Name()))
 			}
 		}
 	}

@@ -168,7 +168,7 @@ func TestUnreadableFiles(t *testing.T) {
 	}{
 		"two files": {
 			map[string]string{"val.csv": "", "validation.csv": ""},
-			"found both val.csv and validation.csv",
+			"could be val.csv, or validation.csv",
 		},
 		"another format": {
 			map[string]string{"val.xlsx": ""},

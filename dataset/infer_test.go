@@ -227,7 +227,7 @@ func TestValidationSplitIsFound(t *testing.T) {
 		d := task.Config()
 		if c.file != "" {
 			d.Files = nil // Adapters do not record file names.
-			inFile, _, err := must(NewTask(d)).InMarkedFile(fsys, c.file, false)
+			inFile, err := must(NewTask(d)).InData(fsys, c.file, "")
 			require.NoError(t, err)
 			tasks = append(tasks, inFile)
 		}

@@ -73,7 +73,7 @@ func (r *splitReader) ignoredSplits(files splitFiles) string {
 	if r.marks == nil {
 		return ""
 	}
-	err := r.marks.checkUnused(files.shown())
+	err := r.checkUnused(files)
 	if ignored, ok := errors.AsType[*ignoredSplitsError](err); ok {
 		return fmt.Sprintf("it trained on the rows of %s that column %q holds out", ignored.file, ignored.column)
 	} else if err != nil {

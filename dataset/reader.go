@@ -26,7 +26,7 @@ func (r *splitReader) options(maxRow int) rows.Options {
 	if r.marks != nil {
 		opt.Watched = r.marks.watched
 	}
-	opt.Optional = slices.Concat(r.extra, r.spec.templates[DPT].source.fields(), []string{r.spec.SplitColumn},
+	opt.Optional = slices.Concat(r.extra, r.spec.templates[DPT].source.fields(), []string{r.spec.splitColumn()},
 		r.spec.OptionalFields())
 	opt.Optional = slices.DeleteFunc(opt.Optional, func(name string) bool { return name == "" })
 	return opt
@@ -67,7 +67,7 @@ func (r *splitReader) readFile(fsys fs.FS, name string, maxRow int) error {
 	}
 
 	// Only a file that is needed again is kept, and only while it takes a small part of the memory.
-	keeps := key != "" && r.spec.cache != nil && (r.visit != nil || r.spec.SplitColumn != "")
+	keeps := key != "" && r.spec.cache != nil && (r.visit != nil || r.spec.splitColumn() != "")
 	kept := &cachedRows{optional: opt.Optional, explicit: opt.Explicit}
 	for batch := range rows.ReadAhead(reader) {
 		if err := r.readBatch(batch, opt); err != nil {
@@ -175,18 +175,23 @@ func (r *splitReader) isBlank(o rows.Object) bool {
 		!slices.ContainsFunc(r.spec.OptionalFields(), hasOptionalText)
 }
 
-// inSplit reports whether the task's SplitColumn, if the row has it, names the split.
+// inSplit reports whether the task's SplitColumn names the split. A row without that column belongs to the
+// split of its file, unless the file holds several.
 func (r *splitReader) inSplit(o rows.Object) bool {
-	if r.spec.SplitColumn == "" {
+	column := r.spec.splitColumn()
+	if column == "" {
 		return true
 	}
-	if _, ok := o.Find(r.spec.SplitColumn); !ok {
-		return true
+	if _, ok := o.Find(column); !ok {
+		if r.spec.sharesFile(r.stored()) {
+			o.Fail("field %q is missing, want the split train, val or test", column)
+		}
+		return o.OK()
 	}
 
-	split := splitIn(o, r.spec.SplitColumn)
+	split := splitIn(o, column)
 	if split == "" {
-		o.Fail("field %q does not name a split, want train, val or test", r.spec.SplitColumn)
+		o.Fail("field %q does not name a split, want train, val or test", column)
 	}
 	return split == r.stored()
 }

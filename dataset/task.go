@@ -21,8 +21,10 @@ type spec struct {
 	superGLUE  bool // SuperGLUE tasks check field types strictly.
 	diagnostic bool // diagnostic is set for the tasks of Diagnostics.
 	allTables  bool // allTables reads all splits of a JSON document as one.
-	// namedFile is the entry of Files from which the other splits are found. It defaults to the training file.
-	namedFile  string
+	// namedFile is the file in the root from which the splits are found. It defaults to the training file.
+	namedFile string
+	// marked is the column that marks the splits of that file, if [Task.InData] has found one.
+	marked     *markedColumn
 	rules      rule
 	labelIndex labelIndex
 	metrics    []metric

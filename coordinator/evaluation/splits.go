@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -18,6 +19,7 @@ import (
 	"github.com/dptune/dpt/coordinator/run"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/fault"
+	"github.com/dptune/dpt/internal/setting"
 	"github.com/dptune/dpt/model/hub"
 	"github.com/dptune/dpt/model/pipeline"
 )
@@ -34,14 +36,14 @@ type Config struct {
 	Job *job.Settings
 	// Split is train, val or test. If it is empty, it is val, or all rows of a file.
 	Split string
+	// SplitColumn, if set, is the column that marks the splits of Data, or [dataset.NoSplitColumn].
+	SplitColumn string
 	// Limit selects a fixed, stratified sample of that many examples. Zero selects all.
 	Limit int
 
 	Template    dataset.Template
-	Instruction string // Instruction precedes each source; see job.Settings.UntunedInstruction.
-	// Metrics and TargetList change the scoring of Job's tasks; see [dataset.Task.WithScoring].
-	Metrics    []string
-	TargetList string
+	Instruction string   // Instruction precedes each source; see job.Settings.UntunedInstruction.
+	Metrics     []string // Metrics is only for a [Study].
 
 	// Trained is set if an adapter is scored, so that rows which it was trained on are counted.
 	Trained bool
@@ -108,22 +110,10 @@ func (c Config) Load(ctx context.Context, tasks []dataset.Task) (splits []Split,
 	}
 
 	for _, task := range tasks {
-		if hasValData := c.Job != nil && c.Job.ValData != ""; c.Trained && !hasValData {
-			if err := CheckDirectory(task, c.Run, c.Data, c.splitName()); err != nil {
-				return nil, err
-			}
-		}
-
-		var split *dataset.Split
-		if c.Job != nil {
-			split, err = c.loadJobSplit(task)
-		} else {
-			split, err = c.loadSplit(fsys, file, task)
-			if err != nil && c.ExplainError != nil {
-				err = c.ExplainError(err)
-			}
-		}
-		if err != nil {
+		split, err := c.loadSplit(fsys, file, task)
+		if err != nil && c.Data != "" && c.ExplainError != nil {
+			return nil, c.ExplainError(err)
+		} else if err != nil {
 			return nil, err
 		}
 
@@ -157,7 +147,7 @@ func (c Config) Load(ctx context.Context, tasks []dataset.Task) (splits []Split,
 		sample, _ := split.Sample(c.Limit)
 		s := Split{Split: sample, Title: title, Sampled: len(sample.Eval) < len(split.Eval)}
 		if s.Labeled && s.Name != "train" && c.Trained {
-			s.Seen = s.Overlap(trainingOf(c.Run, fsys, file, task, s.Template))
+			s.Seen = s.Overlap(c.trainingOf(fsys, file, task, s.Template))
 		}
 		s.Warn(s.Seen, c.Findings, c.Logger)
 		if s.Labeled {
@@ -199,78 +189,72 @@ func (c Config) crossValidated() bool {
 	return c.Run != nil && c.Run.Spec.EvalSplit == job.CrossValidation && strings.HasPrefix(c.splitName(), "val")
 }
 
-// loadJobSplit reads a split of the job in c.Job.
-func (c Config) loadJobSplit(task dataset.Task) (*dataset.Split, error) {
-	if c.crossValidated() && c.Job.ValData == "" {
-		return nil, errCrossValidated
+// open returns the file system and the task with which package dataset finds the split: that of c.Job, or else
+// that of the data set in fsys or, if file is not empty, of the one to which the file belongs.
+func (c Config) open(fsys fs.FS, file string, task dataset.Task) (fs.FS, dataset.Task, error) {
+	if c.Job != nil {
+		own, err := job.ParseTasks(task.Name(), c.Job.TaskConfigs...) // Adapters do not record the names of files.
+		if err != nil {
+			return nil, task, err
+		}
+		return c.Job.OpenSplit(task.WithSplitsOf(own[0]), c.splitName())
 	}
 
-	s := c.Job
-	own, err := job.ParseTasks(task.Name(), s.TaskConfigs...) // Adapters do not record the names of files.
-	if err != nil {
-		return nil, err
+	if c.Trained {
+		if err := checkDirectory(task, c.Data, c.splitName()); err != nil {
+			return nil, task, err
+		}
 	}
-
-	fsys, task, err := s.OpenSplit(own[0], c.splitName())
-	if err != nil {
-		return nil, err
-	}
-	task, err = task.WithScoring(c.Metrics, c.TargetList)
-	if err != nil {
-		return nil, err
-	}
-
-	split, err := c.read(fsys, task, c.splitName())
-	if err != nil {
-		return nil, fmt.Errorf("%w; pass the file to evaluate with --data", err)
-	}
-	return split, nil
+	task, err := task.InData(fsys, file, c.SplitColumn)
+	return fsys, task, fault.Permanent(err)
 }
 
-// loadSplit reads a split of the data set in fsys or, if file is not empty, of the one to which
-// the file belongs. Unless the user named the split, a file is read whole.
-func (c Config) loadSplit(
-	fsys fs.FS, file string, task dataset.Task,
-) (*dataset.Split, error) {
+// loadSplit reads the split of [Config.open]. Unless the user named the split, a file is read whole.
+func (c Config) loadSplit(fsys fs.FS, file string, task dataset.Task) (*dataset.Split, error) {
 	switch {
-	case file == "":
-		return c.read(fsys, c.preferValidationFile(fsys, task), c.splitName())
-	case c.Split == "":
+	case c.Job == nil && file != "" && c.Split == "":
 		return c.loadWholeFile(fsys, file, task)
-	}
-
-	isOwn := isDataOf(c.Run, c.Data)
-	inFile, marker, err := task.InMarkedFile(fsys, file, !isOwn)
-	if err != nil {
-		return nil, fault.Permanent(fmt.Errorf("%w; omit --split to evaluate all rows of a file", err))
-	}
-	if c.Split == "test" && dataset.SplitOfFile(file) == "" && marker == "" && !isOwn {
-		task, _ = task.WholeFile(fsys, file, "test") // Nothing says that the test rows are elsewhere.
-		return c.read(fsys, task, "test")
-	}
-
-	split, err := c.read(fsys, c.preferValidationFile(fsys, inFile), c.Split)
-	switch {
-	case !errors.Is(err, fs.ErrNotExist):
-		return split, err
-	case c.crossValidated():
+	case c.Job != nil && c.Job.ValData == "" && c.crossValidated():
 		return nil, errCrossValidated
-	case marker != "":
-		err = fmt.Errorf("%s has no examples of split %s in column %q, and %w", c.Data, c.Split, marker, err)
 	}
-	return nil, fmt.Errorf("%w; omit --split to evaluate all rows of a file", err)
+
+	const remedy = "%w; to evaluate all rows of a file, pass it as --data and omit --split"
+	fsys, task, err := c.open(fsys, file, task)
+	if err != nil {
+		return nil, setting.Errorf(remedy, err)
+	}
+	split, err := c.read(fsys, task, c.splitName())
+	if errors.Is(err, dataset.ErrAmbiguous) || errors.Is(err, fs.ErrNotExist) {
+		return nil, setting.Errorf(remedy, err)
+	}
+	return split, err
 }
 
-// preferValidationFile returns a task that holds no rows out if its training had no validation file, but this
-// other data set has one.
-func (c Config) preferValidationFile(fsys fs.FS, task dataset.Task) dataset.Task {
-	if !task.Config().Holdout || task.Name() != dataset.Custom || isDataOf(c.Run, c.Data) {
-		return task
+// File returns the file that is the split of the directory c.Data, for a caller that reads whole files. task
+// may be zero.
+func (c Config) File(task dataset.Task) (string, error) {
+	if task == (dataset.Task{}) {
+		task, _ = dataset.Lookup(dataset.Pairs) // Only the names of the files matter.
 	}
-	if found, err := dataset.HasSplit(fsys, task.WithoutHoldout(), "val"); found || err != nil {
-		return task.WithoutHoldout() // Reading the split reports the error.
+	fsys, err := dataset.OpenDir(c.Data)
+	if err != nil {
+		return "", err
 	}
-	return task
+	if fsys, task, err = c.open(fsys, "", task); err != nil {
+		return "", err
+	}
+
+	files, err := dataset.FilesOf(fsys, task, c.Split)
+	if err != nil {
+		return "", err
+	}
+	if _, err := os.Stat(files[0]); err != nil || len(files) > 1 {
+		return "", fmt.Errorf("its %s split is in an archive or in parts: %s", c.Split, dataset.DescribeFiles(files))
+	}
+	if dataset.IsPartOfFile(fsys, task, c.Split) {
+		return "", fmt.Errorf("its %s split is only a part of %s", c.Split, files[0])
+	}
+	return files[0], nil
 }
 
 // warnOfOtherRows reports that a split is not the one that the run evaluated, with the cause if that is known.
@@ -316,28 +300,31 @@ func (c Config) loadEmptyTargets(fsys fs.FS, file string, task dataset.Task) *da
 	return split
 }
 
-// trainingOf returns the examples that a run, which may be nil, was trained on. If they are not
-// available, it returns the training split of the evaluated data, or else nil.
-func trainingOf(
-	run *run.Run, fsys fs.FS, file string, task dataset.Task, template dataset.Template,
-) *dataset.Training {
-	if run != nil && run.Settings != nil {
-		if train, err := run.Settings.LoadTraining(task.Name(), template); err == nil {
+// trainingOf returns the examples that the adapter was trained on. If they are not available, it returns the
+// training split of the evaluated data, or else nil.
+func (c Config) trainingOf(fsys fs.FS, file string, task dataset.Task, template dataset.Template) *dataset.Training {
+	jobs := []*job.Settings{c.Job}
+	if c.Run != nil {
+		jobs = []*job.Settings{c.Run.Settings, c.Job}
+	}
+	for _, s := range jobs {
+		if s == nil {
+			continue
+		}
+		if train, err := s.LoadTraining(task.Name(), template); err == nil {
 			return train
 		}
+	}
+	if file != "" && dataset.SplitOfFile(file) == "" {
+		return nil
 	}
 
 	dialect := task.Config().Dialect
 	dialect.Explicit = nil // The reading flags are binding only for the evaluated split.
-	task = task.WithDialect(dialect)
-
-	if file != "" {
-		if dataset.SplitOfFile(file) == "" {
-			return nil
-		}
-		task = task.InFile(file)
+	task, err := task.WithDialect(dialect).InData(fsys, file, c.SplitColumn)
+	if err != nil {
+		return nil
 	}
-
 	train, _ := dataset.LoadTraining(fsys, task, template)
 	return train
 }
@@ -350,8 +337,9 @@ func TrainingFileOf(data string) string {
 		return data
 	}
 
-	anyTask, _ := dataset.Lookup(dataset.Pairs) // Only the names of the files matter.
-	files, err := dataset.FilesOf(fsys, anyTask.InFile(filepath.Base(data)), "train")
+	anyTask, _ := dataset.Lookup(dataset.Pairs)                                   // Only the names of the files matter.
+	anyTask, _ = anyTask.InData(fsys, filepath.Base(data), dataset.NoSplitColumn) // That reads no file.
+	files, err := dataset.FilesOf(fsys, anyTask, "train")
 	if err != nil || filepath.Base(files[0]) == filepath.Base(data) {
 		return data
 	}

@@ -108,7 +108,6 @@ func (s Study) load(ctx context.Context, r *run.Run) ([]Split, error) {
 	if rows.Data == "" {
 		rows.Job = r.Settings
 	}
-	rows.Metrics = nil // They add to each run's own.
 	if s.validates() {
 		rows.Split = r.Spec.EvalSplit
 		rows.Limit = r.Spec.MaxEvalSamples
@@ -116,9 +115,7 @@ func (s Study) load(ctx context.Context, r *run.Run) ([]Split, error) {
 		rows.Split = "test"
 	}
 
-	for i, task := range tasks {
-		tasks[i] = ForData(task, r, rows.Data)
-	}
+	tasks = rows.ForRows(tasks)
 	splits, err := rows.Load(ctx, tasks)
 	for _, split := range splits {
 		if !split.Labeled {

@@ -43,7 +43,7 @@ func (j *Job) loadEval(task dataset.Task, tmpl dataset.Template, s Settings, log
 
 	split, err := dataset.Load(fsys, task, name, tmpl)
 	if err != nil {
-		return nil, err
+		return nil, AdviseChoice(err, name)
 	}
 	if !split.Labeled {
 		return nil, fmt.Errorf("evaluation split %q of %s has no labels, want a labeled one such as val",

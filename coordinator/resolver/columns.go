@@ -39,6 +39,10 @@ func (l Loader) inferTask(ctx context.Context, request Request, measureLanguage 
 		MeasureLanguage: measureLanguage,
 	}
 
+	if run := l.continued(dataset.Custom); run != nil && len(run.TaskConfigs) == 1 && query.Config.SplitColumn == "" {
+		query.Config.SplitColumn = run.TaskConfigs[0].SplitColumn // A file that has appeared since is no rival.
+	}
+
 	key := fmt.Sprintf("%#v", query)
 	if known, ok := l.Inferred[key]; ok {
 		return &known, nil
@@ -89,6 +93,8 @@ func (c *Columns) taskConfig() dataset.TaskConfig {
 		Messages:   c.Messages,
 		Completion: c.Completion,
 		Dialect:    c.Dialect,
+
+		SplitColumn: c.SplitColumn,
 	}
 }
 

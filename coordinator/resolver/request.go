@@ -90,6 +90,8 @@ type Columns struct {
 	Completion string
 	// TargetList tells how to read a list in Target; see dataset.TaskConfig.
 	TargetList string
+	// SplitColumn names the column that marks splits, or is dataset.NoSplitColumn. By default, it is detected.
+	SplitColumn string
 	// Dialect describes a CSV file. By default, it is detected.
 	Dialect dataset.Dialect
 }

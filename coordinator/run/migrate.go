@@ -89,6 +89,10 @@ func (r *Run) migrate(data []byte) {
 	}
 	if s.Format <= 10 && s.TaskConfigs != nil {
 		s.Reading.ValidatesOnDefaultName = true
+		s.Reading.IgnoresDoubtfulColumn = true
+	}
+	if s.Format <= 11 && s.Data != "" {
+		s.Reading.RanksFiles = true
 	}
 	if a := s.InitialAdapter; a != nil && a.Task != nil && a.Task.HasQueryPrefix && s.Task == dataset.Custom {
 		a.Task.Source = "query: {text}"

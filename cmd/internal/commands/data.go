@@ -64,7 +64,7 @@ func (f *dataFlags) examples(task dataset.Task, split string, log *slog.Logger) 
 		}
 		return nil, nil, nil
 	} else if err != nil {
-		return nil, nil, err
+		return nil, nil, fault.Permanent(err)
 	}
 
 	if split == "train" {

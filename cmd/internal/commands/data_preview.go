@@ -114,12 +114,17 @@ func (f *previewOptions) preview(
 	truncated := objective.New(kind, enc, task, template)
 	for _, name := range splitNames {
 		split, files, err := f.examples(task, name, log)
-		if err != nil {
-			return err
+		trainingReads := name == "train" || name == cmp.Or(f.settings.EvalSplit, "val") && f.settings.EvalEvery >= 0
+		if err != nil && (trainingReads || fault.IsIO(err)) {
+			return job.AdviseChoice(err, name)
 		}
 
-		if split == nil {
-			if _, err := fmt.Fprintf(w, "%s %s: not found\n", task.Title(), name); err != nil {
+		if split == nil || err != nil {
+			problem := "not found"
+			if err != nil {
+				problem = "not read: " + flags.NameInError(err).Error()
+			}
+			if _, err := fmt.Fprintf(w, "%s %s: %s\n", task.Title(), name, problem); err != nil {
 				return err
 			}
 			continue

@@ -64,14 +64,16 @@ func TestSplitsKeepTheirMeaning(t *testing.T) {
 	wantAll(t, eval(runDir, "--data", train, "--split", "val"),
 		`"split":"val"`, `"examples":7,"unseen_labels":1,"seen_in_training":2`)
 	wantAll(t, eval(runDir, "--data", train), `"split":"all"`, `"examples":21,"unlabeled_rows":1,"seen_in_training":21`)
-	wantAll(t, eval(runDir, "--data", train, "--split", "test"), "no file has a name such as")
+	wantAll(t, eval(runDir, "--data", train, "--split", "test"), "does not mark that split")
 
 	runDir, _ = trainHead(t, "--data", train, "--val-data", other)
 	f, err := run.Open(runDir)
 	require.NoError(t, err)
 	assert.Equal(t, 4, f.Spec.EvalExamples)
 
-	wantAll(t, eval(runDir, "--data", dir), "not the examples that the run evaluated")
+	wantAll(t, eval(runDir, "--data", dir), `other.csv"]`, `"examples":4`)
+	wantAll(t, eval(runDir, "--data", filepath.Join(dir, "valid.csv"), "--split", "val"),
+		"not the examples that the run evaluated")
 }
 
 func TestPredictReadsWhatTrains(t *testing.T) {

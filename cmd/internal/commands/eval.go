@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -90,6 +91,7 @@ func evalCommand() *cli.Command {
 	flags.BindTargetList(g, &f.columns.TargetList).DefaultText("as in training")
 	g.Choice(&f.split, "split", "evaluate `SPLIT`: train, val, validation or test",
 		"train", "val", "validation", "test").DefaultText("val, or all rows of a file")
+	flags.BindSplitColumn(g, &f.columns.SplitColumn)
 	g.String(&f.template, "template", "format examples with template `NAME`: dpt, t5, or one from the task config").
 		DefaultText("the adapter's, or as in dpt train")
 	g.Int(&f.limit, "limit", "evaluate a fixed, stratified sample of `N` examples; 0 means all", cli.AtLeast(0)).
@@ -126,7 +128,7 @@ func (f *evalOptions) evaluate(ctx context.Context, cmd *cli.Command, std cli.IO
 	if err := f.checkSubmission(cmd); err != nil {
 		return err
 	}
-	if err := f.checkPredictions(cmd); err != nil {
+	if err := cmp.Or(f.checkPredictions(cmd), f.checkSplitColumn(cmd)); err != nil {
 		return err
 	}
 
@@ -230,9 +232,9 @@ func (f *evalOptions) isRunsResult() bool {
 func (f *evalOptions) splitsConfig(cmd *cli.Command, stderr io.Writer) evaluation.Config {
 	logger := cli.DefaultLog().Logger(stderr)
 	c := evaluation.Config{
-		Data: f.data, Job: f.splits, Limit: f.limit,
+		Data: f.data, Job: f.splits, SplitColumn: f.columns.SplitColumn, Limit: f.limit,
 		Template: dataset.Template(f.template), Instruction: f.instruction,
-		Metrics: flags.MetricNames(f.metrics), TargetList: f.columns.TargetList,
+		Metrics: flags.MetricNames(f.metrics),
 		Trained: f.adapter != "", Run: f.run, AllowUnlabeled: f.predictions != "" || f.submission != "",
 		FindData: func(ctx context.Context, data string, tasks []string) (string, error) {
 			return flags.FindData(ctx, data, tasks, logger, stderr)
@@ -279,6 +281,18 @@ func (f *evalOptions) checkData(cmd *cli.Command, tasks []dataset.Task) error {
 		return nil
 	}
 	return f.columns.checkFile(cmd, f.data)
+}
+
+// checkSplitColumn rejects a --split-column that would select nothing.
+func (f *evalOptions) checkSplitColumn(cmd *cli.Command) error {
+	switch column := f.columns.SplitColumn; {
+	case column != "" && f.data == "" && f.task == "":
+		return cmd.Usagef("--split-column divides the rows of --data; pass that too, or omit it for the run's splits")
+	case column != "" && column != dataset.NoSplitColumn && dataset.IsDataFile(f.data) && !cmd.Changed("split") &&
+		f.valData == "":
+		return cmd.Usagef("--split-column needs --split, because a file is otherwise evaluated whole")
+	}
+	return nil
 }
 
 // checkPredictions rejects a file of predictions that would replace the data, or another file of

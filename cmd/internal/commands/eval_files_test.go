@@ -29,14 +29,13 @@ func writeQuestions(t *testing.T, name string, rows int) {
 
 func TestEvalScoresAndNamesTheFileThatWasMeant(t *testing.T) {
 	t.Chdir(t.TempDir())
-	require.NoError(t, os.Mkdir("copy", 0o700))
-	require.NoError(t, os.Mkdir("other", 0o700))
-	require.NoError(t, os.Mkdir("parts", 0o700))
-	require.NoError(t, os.Mkdir("alone", 0o700))
+	for _, dir := range []string{"copy", "other", "parts", "alone", "left"} {
+		require.NoError(t, os.Mkdir(dir, 0o700))
+	}
 	for name, rows := range map[string]int{
 		"shop_train.csv": 12, "shop_dev.csv": 2, "shop_test.csv": 3, "train.csv": 7, "val.csv": 4, "test.csv": 5,
 		"copy/shop_train.csv": 2, "copy/shop_test.csv": 6, "copy/test.csv": 2, "other/test.csv": 8,
-		"other/test_hard.csv": 1, "other/rows.csv": 9, "alone/rows.csv": 30,
+		"other/test_hard.csv": 1, "other/rows.csv": 9, "alone/rows.csv": 30, "left/test.csv": 4,
 	} {
 		writeQuestions(t, name, rows)
 	}
@@ -46,6 +45,8 @@ func TestEvalScoresAndNamesTheFileThatWasMeant(t *testing.T) {
 	cmdtest.WriteFile(t, ".", "used.csv", "q,a,phase\nd,x,train\ne,x,train\n")
 	cmdtest.WriteFile(t, ".", "parts/train.csv", "q,a,split\nd,x,train\ne,x,train\n")
 	cmdtest.WriteFile(t, ".", "parts/test.csv", "q,a,split\nf,x,test\n")
+	cmdtest.WriteFile(t, ".", "mixed_test.csv", "q,a,fold\nd,x,val\ne,x,test\n")
+	cmdtest.WriteFile(t, ".", "left/train.csv", "q,a,origin\nd,x,train\ne,x,test\n")
 	cmdtest.WriteFile(t, ".", "typo.csv", "q,a,split\nd,x,train\ne,x,tset\n")
 	cmdtest.WriteFile(t, ".", "marked.csv",
 		"q,a,phase\na,x,train\nb,y,train\nc,x,train\nd,x,val\ne,x,test\nf,y,test\n")
@@ -68,10 +69,10 @@ func TestEvalScoresAndNamesTheFileThatWasMeant(t *testing.T) {
 		"run --data shop_train.csv --split test":      "3 of shop_test.csv",
 		"run --data . --split test":                   "3 of shop_test.csv",
 		"run --data .":                                "2 of shop_dev.csv",
-		"run --data copy --split test":                "6 of shop_test.csv",
 		"run --data other --split test":               "8 of test.csv",
 		"bare --data other --split test":              "8 of test.csv",
-		"run --data other/rows.csv --split test":      "9 of rows.csv",
+		"run --data alone/rows.csv --split test":      "30 of rows.csv",
+		"run --data copy/shop_test.csv --split test":  "6 of shop_test.csv",
 		"rows --data other/rows.csv --split test":     "8 of test.csv",
 		"run --data held.csv --split test":            "2 of held.csv",
 		"run --data single.csv --split val":           "2 of single.csv",
@@ -80,8 +81,16 @@ func TestEvalScoresAndNamesTheFileThatWasMeant(t *testing.T) {
 		"run --data marked.csv --split test":          "2 of marked.csv",
 		"bare --data marked.csv --split train":        "3 of marked.csv",
 		"alone/run --data train.csv --split val":      "4 of val.csv",
-		"alone/run --data other/rows.csv --split val": "3 of rows.csv",
+		"alone/run --data alone/rows.csv --split val": "1 of rows.csv",
 		"rows --data marked.csv --split val":          "1 of marked.csv",
+
+		"run --data parts --split test --split-column split":         "1 of test.csv",
+		"run --data mixed_test.csv --split test --split-column fold": "1 of mixed_test.csv",
+		"run --data mixed_test.csv --split test --split-column none": "2 of mixed_test.csv",
+		"run --data left --split test --split-column origin":         "1 of train.csv",
+		"run --data left --split test --split-column none":           "4 of test.csv",
+		"--data left/test.csv" + columns:                             "4 of test.csv",
+		"--data left --split test --split-column origin" + columns:   "1 of train.csv",
 
 		"peft.safetensors --data shop_train.csv" + columns: "12 of shop_train.csv",
 		"--data train.csv" + columns:                       "7 of train.csv",
@@ -100,31 +109,29 @@ func TestEvalScoresAndNamesTheFileThatWasMeant(t *testing.T) {
 	}
 	assert.Contains(t, cmdtest.MustRun(t, nil, "predict", "run", ".", "--show-source"), "shop_test.csv 2")
 
-	for file, want := range map[string]string{
-		"single.csv": "has no examples of split test",
-		"seen.csv":   "has no examples of split test",
-		"used.csv":   `has no examples of split test in column "phase"`,
-		"typo.csv":   "remove the column to treat all rows alike",
+	for args, want := range map[string]string{
+		"single.csv --split test":                     "single.csv does not mark that split",
+		"seen.csv --split test":                       "seen.csv does not mark that split",
+		"used.csv --split test":                       "used.csv does not mark that split",
+		"typo.csv --split test":                       "or pass --split-column none",
+		"other/rows.csv --split test":                 "could be other/rows.csv, or other/test.csv",
+		"alone/rows.csv --split val":                  "rows.csv does not mark that split",
+		"marked.csv --split test --split-column fase": `marked.csv has no column "fase"`,
+		"marked.csv --split-column phase":             "--split-column needs --split",
 	} {
-		code, _, stderr := cmdtest.Run(t, nil, "eval", "run", "--data", file, "--split", "test")
-		assert.NotZero(t, code, file)
+		code, _, stderr := cmdtest.Run(t, nil, strings.Fields("eval run --data "+args)...)
+		assert.NotZero(t, code, args)
 		assert.Contains(t, stderr, want)
 	}
 
-	writeQuestions(t, "few.csv", 1)
-	code, _, stderr := cmdtest.Run(t, nil, strings.Fields("eval alone/run --data few.csv --split val")...)
-	assert.NotZero(t, code)
-	assert.Contains(t, stderr, "few.csv has too few training rows to hold any out")
-
-	// Without its run or its training file, nothing says which data set is the adapter's.
-	require.NoError(t, os.Remove("copy/shop_train.csv"))
+	// Without the run's training rows, nothing says which data set is the adapter's.
 	for _, args := range []string{
 		"eval bare --data . --split test", "predict bare .", "eval run --data copy --split test",
 		"eval peft.safetensors --data . --split test" + columns,
 	} {
 		code, _, stderr := cmdtest.Run(t, nil, strings.Fields(args)...)
 		assert.NotZero(t, code, args)
-		assert.Regexp(t, `several data sets; found \S*shop_test.csv, \S*test.csv`, stderr, args)
+		assert.Regexp(t, `several data sets; found .*shop_test.csv, \S*test.csv`, stderr, args)
 	}
 }
 
@@ -148,9 +155,8 @@ func TestTheSplitsOfAFileDoNotDependOnTheRun(t *testing.T) {
 	write("only/train.csv", "split", map[string]int{"train": 9})
 	write("noval/train.csv", "split", map[string]int{"train": 9, "test": 11})
 	write("notest/train.csv", "split", map[string]int{"train": 9, "val": 12})
-	for _, dir := range []string{"only", "noval", "notest"} {
-		writeQuestions(t, dir+"/val.csv", 4)
-		writeQuestions(t, dir+"/test.csv", 5)
+	for name, rows := range map[string]int{"only/val": 4, "only/test": 5, "noval/val": 4, "notest/test": 5} {
+		writeQuestions(t, name+".csv", rows)
 	}
 
 	for _, data := range []string{"plain/rows.csv", "two/rows.csv", "phase/rows.csv", "notest/train.csv"} {
@@ -166,8 +172,8 @@ func TestTheSplitsOfAFileDoNotDependOnTheRun(t *testing.T) {
 			"noval/train.csv --split val": 4, "noval/train.csv --split test": 11,
 			"notest/train.csv --split val": 12, "notest/train.csv --split test": 5,
 		} {
-			if args == "two/rows.csv --split val" && run != "plain-run" && run != "two-run" {
-				continue // Only a run that held rows out has a rule for choosing them.
+			if args == "two/rows.csv --split val" && run != "two-run" {
+				continue // Rows are held out only of a run's own data.
 			}
 			out := cmdtest.MustRun(t, nil, strings.Fields("eval "+run+" --data "+args)...)
 			assert.Contains(t, out, fmt.Sprintf(`"examples":%d,`, want), "%s: %s", run, args)
@@ -183,15 +189,17 @@ func TestTheSplitsOfAFileDoNotDependOnTheRun(t *testing.T) {
 
 func TestADirectoryMeansTheRowsThatTheRunsColumnMarks(t *testing.T) {
 	t.Chdir(t.TempDir())
-	writeQuestions(t, "test.csv", 5)
 	cmdtest.WriteFile(t, ".", "all.csv", "q,a,split\na,x,train\nb,y,train\nc,x,val\nd,x,test\ne,y,test\n")
-	cmdtest.MustRun(t, nil, append(strings.Fields("train --data all.csv --out run --steps 1 --batch-size 1 "+
-		"--prompt-length 2 --threads 1 --text-column q --target-column a"), "--model", cmdtest.ModelDir)...)
+	train := append(strings.Fields("train --data all.csv --out run --steps 1 --batch-size 1 "+
+		"--prompt-length 2 --threads 1 --text-column q --target-column a"), "--model", cmdtest.ModelDir)
+	cmdtest.MustRun(t, nil, train...)
+	writeQuestions(t, "test.csv", 5)
+	cmdtest.MustRun(t, nil, train...) // A scheduler repeats the command, whatever has appeared meanwhile.
 
 	assert.Contains(t, cmdtest.MustRun(t, nil, "eval", "run", "--data", ".", "--split", "test"), `"examples":2`)
 	code, _, stderr := cmdtest.Run(t, nil, "predict", "run", ".")
 	assert.NotZero(t, code)
-	assert.Contains(t, stderr, "its test split is only a part of all.csv")
+	assert.Regexp(t, "its test split is only a part of .*all.csv", stderr)
 }
 
 func TestAnAmbiguousValidationSplitIsNotReplacedByAHoldout(t *testing.T) {
@@ -206,8 +214,16 @@ func TestAnAmbiguousValidationSplitIsNotReplacedByAHoldout(t *testing.T) {
 
 	code, _, stderr := cmdtest.Run(t, nil, "eval", "run", "--data", "new")
 	assert.NotZero(t, code)
-	assert.Regexp(t, `found both \S*val.csv and \S*dev.csv`, stderr)
+	assert.Regexp(t, `could be \S*dev.csv, or \S*val.csv`, stderr)
 
 	require.NoError(t, os.Remove("new/val.csv"))
 	assert.Contains(t, cmdtest.MustRun(t, nil, "eval", "run", "--data", "new"), `"examples":5`)
+}
+
+func TestPreviewReportsATestFileThatTrainingWouldNotRead(t *testing.T) {
+	t.Chdir(t.TempDir())
+	writeQuestions(t, "train.csv", 4)
+	cmdtest.WriteFile(t, ".", "test.csv", "other,columns\nb,c\n")
+	out := cmdtest.MustRun(t, nil, strings.Fields("data preview --data train.csv --text-column q --target-column a")...)
+	assert.Regexp(t, `custom test: not read: test.csv.*"q" is missing`, out)
 }

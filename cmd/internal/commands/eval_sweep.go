@@ -55,6 +55,9 @@ func (f *evalOptions) scoreRuns(ctx context.Context, cmd *cli.Command, std cli.I
 	if err := cmd.Refuse(where, slices.Concat(singleRunFlags, f.overrides)...); err != nil {
 		return err
 	}
+	if err := f.checkSplitColumn(cmd); err != nil {
+		return err
+	}
 	wholeFile := dataset.IsDataFile(f.data) && !cmd.Changed("split")
 	validates := strings.HasPrefix(f.split, "val") && !wholeFile
 	switch {

@@ -3,9 +3,9 @@ package commands
 import (
 	"cmp"
 	"context"
+	"errors"
 	"io"
 	"log/slog"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -28,10 +28,7 @@ func (f *evalOptions) selectTasks(ctx context.Context, cmd *cli.Command, stderr 
 	}
 	f.run = recorded.run
 
-	var tasks []dataset.Task
-	for _, task := range recorded.tasks {
-		tasks = append(tasks, evaluation.ForData(task, f.run, f.data))
-	}
+	tasks := recorded.tasks
 	switch {
 	case f.valData != "" && (f.data == "" || !strings.HasPrefix(f.split, "val")):
 		return nil, cmd.Usagef("--val-data is the validation split of the training data in --data; to evaluate " +
@@ -53,6 +50,10 @@ func (f *evalOptions) selectTasks(ctx context.Context, cmd *cli.Command, stderr 
 		return nil, cmd.Usagef(prefixIsRecorded)
 	case f.data == "" && f.run != nil && f.run.Settings != nil && isAvailable(f.run.Settings.Data):
 		f.splits = f.run.Settings
+	case f.valData == "": // With that flag, --data is the training data of the tasks.
+		rows := f.splitsConfig(cmd, stderr)
+		tasks = rows.ForRows(tasks)
+		f.splits = rows.Job
 	}
 
 	known := recorded.templateFor(tasks, f.template)
@@ -111,7 +112,7 @@ func (f *evalOptions) defineByColumns(ctx context.Context, cmd *cli.Command, std
 		return nil, cmd.Usagef("--model is missing; pass the model to evaluate, or a run directory as RUN")
 	}
 
-	request.Columns = &c.Columns
+	request.Columns = new(c.Columns)
 	request.Columns.Dialect = c.reading.Apply(cmd, dataset.Dialect{})
 	if !namesColumn {
 		request.Columns.Messages = messages
@@ -126,7 +127,20 @@ func (f *evalOptions) defineByColumns(ctx context.Context, cmd *cli.Command, std
 	if isWhole && request.Data == f.data {
 		request.ValData = f.data
 	}
+
+	// The validation split of training data is that of its job, so that the score is that of the job's baseline.
+	// Any other rows need the job only for its labels and lengths, which no split column may prevent.
+	isTraining := request.Data == f.data && slices.Contains([]string{"", "train"}, dataset.SplitOfFile(f.data))
+	usesJob := f.valData != "" || !isWhole && isTraining && f.split != "test"
+	request.Columns.SplitColumn = ""
+	if usesJob || c.SplitColumn == dataset.NoSplitColumn {
+		request.Columns.SplitColumn = c.SplitColumn
+	}
 	s, err := f.resolveJob(ctx, cmd, request, stderr)
+	if errors.Is(err, dataset.ErrAmbiguous) && !usesJob {
+		request.Columns.SplitColumn = dataset.NoSplitColumn
+		s, err = f.resolveJob(ctx, cmd, request, stderr)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -141,22 +155,11 @@ func (f *evalOptions) defineByColumns(ctx context.Context, cmd *cli.Command, std
 		return nil, cmd.Usagef("%s", flags.NameInError(err))
 	}
 
-	// A split is that of the job, so that the score is that of its baseline.
-	isTrainingFile := request.Data == f.data && f.split != "test" && !isWhole && !f.onlyHoldsOut(tasks[0])
-	if f.valData != "" || isTrainingFile || !dataset.IsDataFile(f.data) {
+	if config := tasks[0].Config(); f.valData != "" || usesJob && config.Holdout {
 		f.splits = &s
+		return tasks, nil
 	}
-	return tasks, nil
-}
-
-// onlyHoldsOut reports whether --data is a file whose split column marks no training rows, so that the job of
-// the task ignores the column.
-func (f *evalOptions) onlyHoldsOut(task dataset.Task) bool {
-	if !dataset.IsDataFile(f.data) || task.Config().SplitColumn != "" {
-		return false
-	}
-	marked, _, err := task.InMarkedFile(os.DirFS(filepath.Dir(f.data)), filepath.Base(f.data), true)
-	return err == nil && marked.Config().SplitColumn != "" // Reading the split reports the error.
+	return []dataset.Task{tasks[0].WithSplitsOf(dataset.Task{})}, nil
 }
 
 // isAvailable reports whether a run's data is on this machine or on the hub.

@@ -8,7 +8,6 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
-	"github.com/dptune/dpt/coordinator/evaluation"
 	"github.com/dptune/dpt/coordinator/run"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model/pipeline"
@@ -146,17 +145,10 @@ func (f *predictOptions) run(ctx context.Context, cmd *cli.Command, schema *pipe
 		return err
 	}
 
-	taskFor := func(data string) dataset.Task {
-		if !f.isRecorded {
-			return schema.Task
-		}
-		return evaluation.ForData(schema.Task, f.itsRun, data)
-	}
-	if err := f.findRows(taskFor(f.data), cli.DefaultLog().Logger(std.Err)); err != nil {
+	task, err := f.findRows(schema.Task, cli.DefaultLog().Logger(std.Err))
+	if err != nil {
 		return err
 	}
-
-	task := taskFor(f.data) // A directory has now become a file.
 	reading := task.Config()
 	reading.Dialect, err = f.columns.dialect(cmd, task)
 	if err != nil {

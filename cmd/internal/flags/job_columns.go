@@ -34,8 +34,15 @@ func (f *Job) bindColumns() {
 	BindTargetList(g, &c.TargetList)
 	g.String(&c.Messages, "messages-column", "learn the assistant's turns of the conversations in column `NAME`",
 		cli.NotEmpty).DefaultText("that of OpenAI's, ShareGPT's, TRL's or Alpaca's format")
+	BindSplitColumn(g, &c.SplitColumn)
 	c.reading.Bind(g)
 	c.flagNames = g.Names()
+}
+
+// BindSplitColumn adds --split-column.
+func BindSplitColumn(g *cli.Group, column *string) {
+	g.String(column, "split-column", "divide the rows into train, val and test by column `NAME`, or by no column if it "+
+		"is "+dataset.NoSplitColumn, cli.NotEmpty).DefaultText("detected")
 }
 
 // oneColumn rejects a second answer column, which would otherwise replace the first.
