@@ -153,18 +153,18 @@ func answerF1(s *Split, predictions []string, add counter) {
 
 // groupExactMatch counts the groups, such as MultiRC questions, whose examples are all correct.
 func groupExactMatch(s *Split, predictions []string, add counter) {
-	unitOf, units := s.units()
-	wrong := make([]bool, units)
-	member := make([]int, units)
+	groupOf, groups := s.number(func(e Example) (string, bool) { return e.Group, e.Group != "" })
+	wrong := make([]bool, groups)
+	member := make([]int, groups)
 	for i, c := range s.classesOf(predictions) {
-		unit := unitOf[i]
+		group := groupOf[i]
 		invalid := c < 0
-		wrong[unit] = wrong[unit] || invalid || c != s.Eval[i].Label
-		member[unit] = i
+		wrong[group] = wrong[group] || invalid || c != s.Eval[i].Label
+		member[group] = i
 	}
 
-	for unit, example := range member {
-		add(example, 0, oneIf(!wrong[unit]), 1)
+	for group, example := range member {
+		add(example, 0, oneIf(!wrong[group]), 1)
 	}
 }
 

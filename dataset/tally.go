@@ -3,8 +3,7 @@ package dataset
 import (
 	"cmp"
 	"slices"
-
-	"github.com/dptune/dpt/internal/bootstrap"
+	"strings"
 )
 
 // Tally holds what each example adds to each metric. The metrics follow from it, and so do their
@@ -15,7 +14,10 @@ type Tally []MetricTally
 type MetricTally struct {
 	Name    string
 	pooling pooling
-	units   int // units counts the examples, or their groups, which a resample draws as a whole.
+	// units counts the parts of the split that are independent of each other. They are its passages if
+	// byPassage is set, and otherwise its examples.
+	units     int
+	byPassage bool
 	// terms holds those of each of the metric's fractions, of which macro F1 has one for each class.
 	terms [][]term
 }
@@ -64,8 +66,12 @@ func (p pooling) score(sums []fraction) float64 {
 
 // tally applies a metric to one prediction for each example.
 func (s *Split) tally(m metric, predictions []string) MetricTally {
-	unitOf, units := s.units()
-	t := MetricTally{Name: m.name, pooling: cmp.Or(m.pooling, meanOfAll), units: units}
+	t := MetricTally{Name: m.name, pooling: cmp.Or(m.pooling, meanOfAll), byPassage: s.Task.hasPassages()}
+	unitOf, units := s.number(func(e Example) (key string, ok bool) {
+		passage, _, _ := strings.Cut(e.ID, "/")
+		return passage, t.byPassage
+	})
+	t.units = units
 	m.count(s, predictions, func(example, index int, part, whole float64) {
 		for len(t.terms) <= index {
 			t.terms = append(t.terms, nil)
@@ -77,40 +83,54 @@ func (s *Split) tally(m metric, predictions []string) MetricTally {
 	return t
 }
 
-// units numbers the groups of the examples, such as MultiRC's questions. An ungrouped example forms
-// its own group.
-func (s *Split) units() (unitOf []int, units int) {
-	unitOf = make([]int, len(s.Eval))
-	groups := map[string]int{}
+// number gives the examples with equal keys one number, and each example without a key its own.
+func (s *Split) number(keyOf func(Example) (key string, ok bool)) (numbers []int, count int) {
+	numbers = make([]int, len(s.Eval))
+	byKey := map[string]int{}
 	for i, e := range s.Eval {
-		unit, known := groups[e.Group]
-		if !known || e.Group == "" {
-			unit = units
-			groups[e.Group] = unit
-			units++
+		key, ok := keyOf(e)
+		n, known := byKey[key]
+		if !ok || !known {
+			n = count
+			count++
 		}
-		unitOf[i] = unit
+		if ok {
+			byKey[key] = n
+		}
+		numbers[i] = n
 	}
-	return unitOf, units
+	return numbers, count
 }
 
-// scorer returns a function that computes the metric if each unit counts as often as its weight says.
-func (m MetricTally) scorer() func(weights []float64) float64 {
-	sums := make([]fraction, len(m.terms))
-	return func(weights []float64) float64 {
-		for i, terms := range m.terms {
-			var sum fraction
-			for _, t := range terms {
-				sum.part += float64(weights[t.unit] * t.part)
-				sum.whole += float64(weights[t.unit] * t.whole)
-			}
-			sums[i] = sum
-		}
-		return m.pooling.score(sums)
-	}
+// hasPassages reports whether several examples ask about one passage, so that they fail together. The ID of
+// each then starts with that of its passage.
+func (t Task) hasPassages() bool {
+	return t.spec != nil && (t.spec.Rules == "multirc" || t.spec.Rules == "record")
 }
 
-func (m MetricTally) value() float64 { return m.scorer()(slices.Repeat([]float64{1}, m.units)) }
+// SplitsPassages reports whether a stored tally of the tasks treats the questions about one passage as
+// independent. Its intervals would be far too narrow.
+func (t Tally) SplitsPassages(tasks []Task) bool {
+	isByPassage := func(m MetricTally) bool { return m.byPassage }
+	return slices.ContainsFunc(tasks, Task.hasPassages) && !slices.ContainsFunc(t, isByPassage)
+}
+
+// sum sets each of the metric's fractions, if each unit counts as often as its weight says.
+func (m MetricTally) sum(sums []fraction, weights []float64) []fraction {
+	for i, terms := range m.terms {
+		var sum fraction
+		for _, t := range terms {
+			sum.part += float64(weights[t.unit] * t.part)
+			sum.whole += float64(weights[t.unit] * t.whole)
+		}
+		sums[i] = sum
+	}
+	return sums
+}
+
+func (m MetricTally) value() float64 {
+	return m.pooling.score(m.sum(make([]fraction, len(m.terms)), slices.Repeat([]float64{1}, m.units)))
+}
 
 // Metrics returns the scores of all examples.
 func (t Tally) Metrics() (metrics Metrics) {
@@ -127,30 +147,4 @@ func (t Tally) OfTask(task Task) Tally {
 		t[i].Name = task.Name() + "." + t[i].Name
 	}
 	return t
-}
-
-// Estimates resamples the examples, and returns each metric by its name.
-func (t Tally) Estimates() map[string]bootstrap.Estimate {
-	byUnits := map[int]Tally{} // The metrics of a task share their resamples, which take long to draw.
-	for _, m := range t {
-		byUnits[m.units] = append(byUnits[m.units], m)
-	}
-
-	estimates := map[string]bootstrap.Estimate{}
-	for units, metrics := range byUnits {
-		var scorers []func([]float64) float64
-		for _, m := range metrics {
-			scorers = append(scorers, m.scorer())
-		}
-		resampled := make([][]float64, len(metrics))
-		for weights := range bootstrap.Resamples(units) {
-			for i, score := range scorers {
-				resampled[i] = append(resampled[i], score(weights))
-			}
-		}
-		for i, m := range metrics {
-			estimates[m.Name] = bootstrap.Estimate{Value: m.value(), Resampled: resampled[i], Units: units}
-		}
-	}
-	return estimates
 }

@@ -15,6 +15,7 @@ type storedTally struct {
 	Name      string        `json:"name"`
 	Pooling   pooling       `json:"pooling"`
 	Units     int           `json:"units"`
+	ByPassage bool          `json:"by_passage,omitempty"`
 	Fractions []storedTerms `json:"fractions"`
 }
 
@@ -33,7 +34,7 @@ const maxTallyBytes, maxTallyUnits = 1 << 30, 1 << 26
 func (t Tally) MarshalText() ([]byte, error) {
 	var list []storedTally
 	for _, m := range t {
-		stored := storedTally{Name: m.Name, Pooling: m.pooling, Units: m.units}
+		stored := storedTally{Name: m.Name, Pooling: m.pooling, Units: m.units, ByPassage: m.byPassage}
 		for _, terms := range m.terms {
 			stored.Fractions = append(stored.Fractions, storeTerms(terms))
 		}
@@ -92,7 +93,8 @@ func (s storedTally) decode() (m MetricTally, ok bool) {
 		return m, false
 	}
 
-	m = MetricTally{Name: s.Name, pooling: s.Pooling, units: s.Units, terms: make([][]term, len(s.Fractions))}
+	m = MetricTally{Name: s.Name, pooling: s.Pooling, units: s.Units, byPassage: s.ByPassage}
+	m.terms = make([][]term, len(s.Fractions))
 	for index, stored := range s.Fractions {
 		if len(stored.Parts) != len(stored.UnitSteps) || len(stored.Wholes) != len(stored.UnitSteps) {
 			return m, false

@@ -8,8 +8,6 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
-
-	"github.com/dptune/dpt/internal/bootstrap"
 )
 
 // randomSplit returns rows and predictions that have all metrics of free text, or of classes in groups.
@@ -39,34 +37,30 @@ func randomSplit(t testing.TB, rows int, freeText bool) (s *Split, predictions [
 	return s, predictions
 }
 
-// A resample's score is that of a split with the drawn rows, or the drawn groups of rows.
-func TestResamplesAreScoredLikeSplits(t *testing.T) {
-	for freeText, perUnit := range map[bool]int{true: 1, false: 3} {
+// With whole weights, a tally gives the score of a split that repeats its rows, or their groups.
+func TestWeightsAreScoredLikeRepeatedRows(t *testing.T) {
+	for freeText, perGroup := range map[bool]int{true: 1, false: 3} {
 		s, predictions := randomSplit(t, 30, freeText)
 		tally, err := s.Tally(predictions)
 		require.NoError(t, err)
-		estimates := tally.Estimates()
 
-		n := 0
-		for counts := range bootstrap.Resamples(30 / perUnit) {
-			drawn := &Split{Task: s.Task, Template: DPT, Labeled: true}
-			var drawnPredictions []string
-			for i, e := range s.Eval {
-				for range int(counts[i/perUnit]) {
-					e.Source += "'"
-					e.Group += strings.Repeat("'", perUnit/3)
-					drawn.Eval = append(drawn.Eval, e)
-					drawnPredictions = append(drawnPredictions, predictions[i])
-				}
+		repeated := &Split{Task: s.Task, Template: DPT, Labeled: true}
+		var repeatedPredictions []string
+		var weights []float64
+		for i, e := range s.Eval {
+			times := i / perGroup % 4
+			weights = append(weights, float64(times))
+			for range times {
+				e.Source += "'"
+				e.Group += strings.Repeat("'", perGroup/3)
+				repeated.Eval = append(repeated.Eval, e)
+				repeatedPredictions = append(repeatedPredictions, predictions[i])
 			}
-			want, err := drawn.Score(drawnPredictions)
-			require.NoError(t, err)
-			for _, m := range want {
-				assert.InDelta(t, m.Value, estimates[m.Name].Resampled[n], 1e-9, m.Name)
-			}
-			if n++; n == 5 {
-				break
-			}
+		}
+		want, err := repeated.Score(repeatedPredictions)
+		require.NoError(t, err)
+		for i, m := range tally {
+			assert.InDelta(t, want[i].Value, m.pooling.score(m.sum(make([]fraction, len(m.terms)), weights)), 1e-9, m.Name)
 		}
 	}
 }
@@ -115,9 +109,7 @@ func BenchmarkIntervals(b *testing.B) {
 		require.NoError(b, err)
 		b.Run(name, func(b *testing.B) {
 			for b.Loop() {
-				for _, e := range tally.Estimates() {
-					e.Interval()
-				}
+				tally.Intervals()
 			}
 			text, err := tally.MarshalText()
 			require.NoError(b, err)

@@ -47,7 +47,15 @@ type Scores struct {
 
 	Metrics dataset.Metrics  `json:"metrics"`
 	Trivial dataset.Baseline `json:"majority"`
-	Tally   dataset.Tally    `json:"tally,omitempty"` // Tally is nil in the files of release 0.12.
+	Tally   dataset.Tally    `json:"tally,omitempty"` // Tally is nil if the run has kept no usable one.
+}
+
+// dropUnusableTally removes a tally whose intervals would be wrong, so that dpt eval counts it again.
+func (s *Scores) dropUnusableTally(r *run.Run) {
+	tasks, _ := r.Spec.Tasks() // Scoring the run reports an invalid task.
+	if s.Tally.SplitsPassages(tasks) {
+		s.Tally = nil
+	}
 }
 
 // Read returns the scores of the run r in dir. It returns nil if there are none for the
@@ -68,6 +76,7 @@ func (f ScoresFile) Read(dir string, r *run.Run) (*Scores, error) {
 	if s.StateDigest != r.StateDigest || s.AdapterStep != r.AdapterStep {
 		return nil, nil
 	}
+	s.dropUnusableTally(r)
 	return &s, nil
 }
 
@@ -100,6 +109,7 @@ func RecordedScores(r *run.Run, evaluations []outputs.EvalLine) (s Scores, _ err
 		s.Examples = int(e.Examples)
 		s.Unseen = analysis.Unseen
 		s.Tally = analysis.Tally
+		s.dropUnusableTally(r)
 		break
 	}
 	return s, nil

@@ -1,17 +1,22 @@
 // Package bootstrap gives scores and their differences a 95% interval, which covers the choice of the
 // scored rows and of the training seeds.
 //
-// The rows are resampled with replacement (Efron's percentile bootstrap). The resamples depend only on
-// the number of rows, so two scores of the same rows are paired without being computed together.
+// A resample gives each row a random weight (Rubin's Bayesian bootstrap). Weights cannot produce an error
+// that the rows lack, so each resample also has one unseen row. That is wrong for the interval's lower end,
+// and right for its upper end. For a proportion, this is the interval of Clopper and Pearson, and for the
+// difference of two it is as strict as McNemar's exact test.
+//
+// The weights depend only on the number of rows, so two scores of the same rows are paired without being
+// computed together.
 //
 // The seeds are not resampled, because three of them are far too few for that. Their variance is added
 // to that of the rows, and Student's t with Satterthwaite's degrees of freedom allows for its error.
 package bootstrap
 
 import (
+	"cmp"
 	"iter"
 	"math"
-	"math/bits"
 	"math/rand/v2"
 	"slices"
 
@@ -21,26 +26,26 @@ import (
 )
 
 const (
-	// resamples puts an interval's ends within about 2% of its width of their limits.
+	// resamples puts an interval's ends within a few percent of its width of their limits.
 	resamples = 2000
 	// tail is the probability on each side of an interval.
 	tail = 0.025
 )
 
-// Resamples yields, for each resample, how often it has drawn each of the units, such as rows. It
-// reuses the slice.
-func Resamples(units int) iter.Seq[[]float64] {
-	return func(yield func([]float64) bool) {
-		// IntN does not guarantee its algorithm, and a stored run must keep its interval.
-		random := rand.NewPCG(1, uint64(units))
-		counts := make([]float64, units)
-		for range resamples {
-			clear(counts)
-			for range units {
-				unit, _ := bits.Mul64(random.Uint64(), uint64(units))
-				counts[unit]++
+// Resamples yields, for each resample, the weights of the units, such as rows, and that of the unseen
+// unit. A weight is 1 on average. It reuses the slice.
+func Resamples(units int) iter.Seq2[[]float64, float64] {
+	return func(yield func([]float64, float64) bool) {
+		random := rand.New(rand.NewPCG(1, uint64(units)))
+		weights := make([]float64, units)
+		for i := range resamples {
+			for unit := range weights {
+				weights[unit] = random.ExpFloat64()
 			}
-			if !yield(counts) {
+			// The unseen unit alone decides the interval of a perfect score, so its weights are evenly
+			// spaced quantiles, which add no error.
+			unseen := distuv.Exponential{Rate: 1}.Quantile((float64(i) + 0.5) / resamples)
+			if !yield(weights, unseen) {
 				return
 			}
 		}
@@ -50,9 +55,10 @@ func Resamples(units int) iter.Seq[[]float64] {
 // Estimate is a percentage, or the difference of two, with what is known of its error.
 type Estimate struct {
 	Value float64
-	// Resampled holds the value on each of [Resamples] of Units units.
-	Resampled []float64
-	Units     int
+	// Low and High hold the value on each of [Resamples], if the unseen unit is wrong and if it is right.
+	Low, High []float64
+	// Withheld, if set, says why no interval would be reliable. Low and High are then ignored.
+	Withheld string
 
 	seeds        []seedError
 	isDifference bool
@@ -64,11 +70,15 @@ type seedError struct{ variance, freedom float64 }
 // Mean returns the mean of a fixed, non-empty list of scores, such as those of several tasks.
 func Mean(list ...Estimate) Estimate {
 	n := float64(len(list))
-	mean := Estimate{Resampled: make([]float64, resamples), Units: list[0].Units}
+	mean := Estimate{Low: make([]float64, resamples), High: make([]float64, resamples)}
 	for _, e := range list {
 		mean.Value += e.Value / n
-		mean.Units = min(mean.Units, e.Units)
-		floats.AddScaled(mean.Resampled, 1/n, e.Resampled)
+		mean.Withheld = cmp.Or(mean.Withheld, e.Withheld)
+		if e.Withheld != "" {
+			continue
+		}
+		floats.AddScaled(mean.Low, 1/n, e.Low)
+		floats.AddScaled(mean.High, 1/n, e.High)
 		for _, s := range e.seeds {
 			mean.seeds = append(mean.seeds, seedError{s.variance / (n * n), s.freedom})
 		}
@@ -92,38 +102,44 @@ func OverSeeds(list ...Estimate) Estimate {
 
 // Minus returns the paired difference of two scores of the same rows.
 func (e Estimate) Minus(other Estimate) Estimate {
-	return Estimate{
+	difference := Estimate{
 		Value:        e.Value - other.Value,
-		Resampled:    floats.SubTo(make([]float64, resamples), e.Resampled, other.Resampled),
-		Units:        min(e.Units, other.Units),
+		Withheld:     cmp.Or(e.Withheld, other.Withheld),
 		seeds:        slices.Concat(e.seeds, other.seeds),
 		isDifference: true,
 	}
+	if difference.Withheld == "" {
+		difference.Low = floats.SubTo(make([]float64, resamples), e.Low, other.High)
+		difference.High = floats.SubTo(make([]float64, resamples), e.High, other.Low)
+	}
+	return difference
 }
 
-// Interval returns the ends of the 95% interval, which always contains the value.
-func (e Estimate) Interval() (low, high float64) {
+// Interval returns the ends of the 95% interval, which always contains the value. They are NaN if it is
+// withheld.
+func (e Estimate) Interval() (low, high float64) { return e.JointInterval(1) }
+
+// JointInterval is like Interval, but so wide that n such intervals all cover with a probability of 95%
+// (Bonferroni).
+func (e Estimate) JointInterval(n int) (low, high float64) {
+	if e.Withheld != "" {
+		return math.NaN(), math.NaN()
+	}
 	least, most := 0.0, 100.0
 	if e.isDifference {
 		least = -100
 	}
 
-	sorted := slices.Sorted(slices.Values(e.Resampled))
-	below := max(0, e.Value-stat.Quantile(tail, stat.LinInterp, sorted, nil))
-	above := max(0, stat.Quantile(1-tail, stat.LinInterp, sorted, nil)-e.Value)
-	const roundingError = 1e-9
-	if sorted[resamples-1]-sorted[0] < roundingError {
-		// If all rows agree, so do all resamples, but that is no certainty. This share of other rows
-		// could have been missed (Clopper and Pearson).
-		missed := 1 - math.Pow(tail, 1/float64(e.Units))
-		below = missed * (e.Value - least)
-		above = missed * (most - e.Value)
+	quantile := func(p float64, values []float64) float64 {
+		return stat.Quantile(p, stat.Empirical, slices.Sorted(slices.Values(values)), nil)
 	}
-	return max(least, e.Value-e.withSeeds(below)), min(most, e.Value+e.withSeeds(above))
+	below := e.widen(max(0, e.Value-quantile(tail, e.Low)), n)
+	above := e.widen(max(0, quantile(1-tail, e.High)-e.Value), n)
+	return max(least, e.Value-below), min(most, e.Value+above)
 }
 
-// withSeeds widens one side of the rows' interval by the error of the seeds.
-func (e Estimate) withSeeds(margin float64) float64 {
+// widen adds the error of the seeds to one side of the rows' interval, and makes it one of n.
+func (e Estimate) widen(margin float64, n int) float64 {
 	rowError := margin / distuv.UnitNormal.Quantile(1-tail)
 	variance := rowError * rowError
 	var doubt float64
@@ -132,10 +148,10 @@ func (e Estimate) withSeeds(margin float64) float64 {
 		doubt += s.variance * s.variance / s.freedom
 	}
 
-	const normalFreedom = 1e4 // Beyond this, Student's t is the normal distribution to four digits.
+	p := 1 - tail/float64(n)
 	if doubt == 0 {
-		return margin
+		return rowError * distuv.UnitNormal.Quantile(p)
 	}
-	t := distuv.StudentsT{Sigma: math.Sqrt(variance), Nu: min(variance*variance/doubt, normalFreedom)}
-	return t.Quantile(1 - tail)
+	const normalFreedom = 1e4 // Beyond this, Student's t is the normal distribution to four digits.
+	return distuv.StudentsT{Sigma: math.Sqrt(variance), Nu: min(variance*variance/doubt, normalFreedom)}.Quantile(p)
 }

@@ -13,43 +13,71 @@ import (
 )
 
 // scorer computes accuracies on a fixed number of rows. It draws the resamples only once.
-type scorer struct{ counts *mat.Dense }
+type scorer struct {
+	weights        *mat.Dense
+	totals, unseen []float64
+}
 
-func newScorer(rows int) scorer {
-	var counts []float64
-	for resample := range Resamples(rows) {
-		counts = append(counts, resample...)
+func newScorer(rows int) (s scorer) {
+	var all []float64
+	for weights, unseen := range Resamples(rows) {
+		all = append(all, weights...)
+		s.totals = append(s.totals, floats.Sum(weights)+unseen)
+		s.unseen = append(s.unseen, unseen)
 	}
-	return scorer{mat.NewDense(resamples, rows, counts)}
+	s.weights = mat.NewDense(resamples, rows, all)
+	return s
 }
 
 // accuracy returns the score of rows that are each 0 or 1.
 func (s scorer) accuracy(right []float64) Estimate {
-	n := len(right)
-	var scores mat.VecDense
-	scores.MulVec(s.counts, mat.NewVecDense(n, right))
-	scores.ScaleVec(100/float64(n), &scores)
-	return Estimate{Value: 100 * floats.Sum(right) / float64(n), Resampled: scores.RawVector().Data, Units: n}
+	var sums mat.VecDense
+	sums.MulVec(s.weights, mat.NewVecDense(len(right), right))
+	e := Estimate{Value: 100 * floats.Sum(right) / float64(len(right))}
+	for i, sum := range sums.RawVector().Data {
+		e.Low = append(e.Low, 100*sum/s.totals[i])
+		e.High = append(e.High, 100*(sum+s.unseen[i])/s.totals[i])
+	}
+	return e
 }
 
 func rightOf(right, rows int) []float64 {
 	return append(slices.Repeat([]float64{1}, right), make([]float64, rows-right)...)
 }
 
+// The interval of a proportion is that of Clopper and Pearson, within 5% of its width.
 func TestIntervalOfOneScore(t *testing.T) {
-	for _, c := range []struct {
-		right, rows      int
-		low, high, delta float64
-	}{
-		{430, 500, 82.8, 89.0, 0.21}, // These are the quantiles of the binomial distribution.
-		{29, 31, 83.87, 100, 0.01},
-		{31, 31, 88.78, 100, 0.01}, // These are the intervals of scipy.stats.binomtest.
-		{0, 31, 0, 11.22, 0.01},
-	} {
-		low, high := newScorer(c.rows).accuracy(rightOf(c.right, c.rows)).Interval()
-		assert.InDelta(t, c.low, low, c.delta, "%d of %d", c.right, c.rows)
-		assert.InDelta(t, c.high, high, c.delta, "%d of %d", c.right, c.rows)
+	for _, c := range []struct{ right, rows float64 }{{430, 500}, {29, 31}, {30, 31}, {31, 31}, {0, 31}, {5, 8}} {
+		wantLow, wantHigh := 0.0, 100.0
+		if c.right > 0 {
+			wantLow = 100 * distuv.Beta{Alpha: c.right, Beta: c.rows - c.right + 1}.Quantile(tail)
+		}
+		if c.right < c.rows {
+			wantHigh = 100 * distuv.Beta{Alpha: c.right + 1, Beta: c.rows - c.right}.Quantile(1-tail)
+		}
+
+		low, high := newScorer(int(c.rows)).accuracy(rightOf(int(c.right), int(c.rows))).Interval()
+		assert.InDelta(t, wantLow, low, 0.05*(wantHigh-wantLow), "%v", c)
+		assert.InDelta(t, wantHigh, high, 0.05*(wantHigh-wantLow), "%v", c)
 	}
+}
+
+// McNemar's exact test gives p = 0.125 for four differing rows, and 0.016 for seven.
+func TestFewDifferingRowsProveNothing(t *testing.T) {
+	s := newScorer(100)
+	for differing, want := range map[int]bool{4: false, 7: true} {
+		low, _ := s.accuracy(rightOf(80+differing, 100)).Minus(s.accuracy(rightOf(80, 100))).Interval()
+		assert.Equal(t, want, low > 0, differing)
+	}
+}
+
+func TestAWithheldIntervalSpreads(t *testing.T) {
+	known := newScorer(8).accuracy(rightOf(5, 8))
+	difference := known.Minus(OverSeeds(known, Estimate{Value: 37.5, Withheld: "why"}))
+	low, _ := difference.Interval()
+	assert.InDelta(t, 12.5, difference.Value, 1e-9)
+	assert.Equal(t, "why", difference.Withheld)
+	assert.True(t, math.IsNaN(low))
 }
 
 // If the rows leave no doubt, the interval is that of scipy.stats.ttest_ind(equal_var=False).
@@ -57,7 +85,8 @@ func TestSeedsAloneGiveWelchsInterval(t *testing.T) {
 	overSeeds := func(values ...float64) Estimate {
 		var list []Estimate
 		for _, v := range values {
-			list = append(list, Estimate{Value: v, Resampled: slices.Repeat([]float64{v}, resamples), Units: 1e9})
+			certain := slices.Repeat([]float64{v}, resamples)
+			list = append(list, Estimate{Value: v, Low: certain, High: certain})
 		}
 		return OverSeeds(list...)
 	}
@@ -124,7 +153,7 @@ func TestEqualMethodsRarelyHaveAWinner(t *testing.T) {
 	} {
 		shares := s.winners(500, 80, 80)
 		t.Logf("%+v: %.3f", s, shares)
-		assert.LessOrEqual(t, shares[0]+shares[1], 0.07, "%+v", s)
+		assert.LessOrEqual(t, shares[0]+shares[1], 0.05, "%+v", s)
 	}
 }
 

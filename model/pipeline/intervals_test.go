@@ -36,9 +36,7 @@ func BenchmarkIntervalsOfAnEvaluation(b *testing.B) {
 		evaluating += time.Since(start)
 
 		start = time.Now()
-		for _, estimate := range e.Tally.Estimates() {
-			estimate.Interval()
-		}
+		e.Tally.Intervals()
 		resampling += time.Since(start)
 	}
 	b.ReportMetric(100*resampling.Seconds()/evaluating.Seconds(), "%")

@@ -34,7 +34,7 @@ func (f *evalOptions) report(split evaluation.Split, result pipeline.Evaluation,
 
 	unseen, _ := split.Unseen()
 	scores := evalScores{
-		metrics: result.Metrics, title: split.Title, Intervals: intervalsOf(result.Tally), ChoseState: choseState,
+		metrics: result.Metrics, title: split.Title, Intervals: result.Tally.Intervals(), ChoseState: choseState,
 		Loss: result.Loss, Baseline: split.Trivial, Files: split.Files, Task: split.Task.Name(), Split: split.Name,
 		Template: string(split.Template), Examples: split.Scored(), Truncated: result.Truncated,
 		AtLimit: result.AtLimit, Merged: split.MergedRows(), Unseen: unseen, Unlabeled: split.Skipped.Unlabeled,
@@ -51,33 +51,23 @@ type evalScores struct {
 	metrics dataset.Metrics
 	title   string // title names the rows.
 
-	Loss       float64               `json:"loss"`
-	Intervals  map[string][2]float64 `json:"intervals,omitempty"`
-	ChoseState bool                  `json:"chose_state,omitempty"`
-	Baseline   *dataset.Baseline     `json:"baseline"`
-	Files      []string              `json:"files"`
-	Task       string                `json:"task"`
-	Split      string                `json:"split"`
-	Template   string                `json:"template"`
-	Examples   int                   `json:"examples"`
-	Truncated  int                   `json:"truncated,omitempty"`
-	AtLimit    int                   `json:"outputs_at_limit,omitempty"`
-	Merged     int                   `json:"merged_rows,omitempty"`
-	Unseen     int                   `json:"unseen_labels,omitempty"`
-	Unlabeled  int                   `json:"unlabeled_rows,omitempty"`
-	Overlap    int                   `json:"seen_in_training,omitempty"`
-	Sampled    bool                  `json:"sampled,omitempty"`
+	Loss float64 `json:"loss"`
+	dataset.Intervals
+	ChoseState bool              `json:"chose_state,omitempty"`
+	Baseline   *dataset.Baseline `json:"baseline"`
+	Files      []string          `json:"files"`
+	Task       string            `json:"task"`
+	Split      string            `json:"split"`
+	Template   string            `json:"template"`
+	Examples   int               `json:"examples"`
+	Truncated  int               `json:"truncated,omitempty"`
+	AtLimit    int               `json:"outputs_at_limit,omitempty"`
+	Merged     int               `json:"merged_rows,omitempty"`
+	Unseen     int               `json:"unseen_labels,omitempty"`
+	Unlabeled  int               `json:"unlabeled_rows,omitempty"`
+	Overlap    int               `json:"seen_in_training,omitempty"`
+	Sampled    bool              `json:"sampled,omitempty"`
 	*dataset.Report
-}
-
-// intervalsOf returns the 95% interval of each metric.
-func intervalsOf(tally dataset.Tally) map[string][2]float64 {
-	intervals := map[string][2]float64{}
-	for name, e := range tally.Estimates() {
-		low, high := e.Interval()
-		intervals[name] = [2]float64{low, high}
-	}
-	return intervals
 }
 
 func (f *evalOptions) print(scores evalScores, w io.Writer) error {
@@ -106,8 +96,8 @@ func (s evalScores) table() string {
 	fmt.Fprintf(table, "Scores on %s %s of %s:\n", extent, format.Count(s.Examples, "example"), s.title)
 	for _, m := range s.metrics {
 		fmt.Fprintf(table, "  %s\t%6.2f", m.Name, m.Value)
-		if interval, ok := s.Intervals[m.Name]; ok {
-			fmt.Fprintf(table, "\t95%% interval %.1f to %.1f", interval[0], interval[1])
+		if interval := s.Describe(m.Name); interval != "" {
+			fmt.Fprint(table, "\t", interval)
 		}
 		if trivial, ok := cmp.Or(s.Baseline, &dataset.Baseline{}).Metrics.Get(m.Name); ok {
 			fmt.Fprintf(table, "\t(%s: %.2f)", s.Baseline.Name, trivial)

@@ -51,6 +51,6 @@ func (f *evalOptions) reportCrossValidation(cmd *cli.Command, std cli.IO) error 
 	}
 
 	scores.Report = &analysis.Report
-	scores.Intervals = intervalsOf(analysis.Tally)
+	scores.Intervals = analysis.Tally.Intervals()
 	return f.print(scores, std.Out)
 }
