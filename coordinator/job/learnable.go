@@ -104,8 +104,7 @@ func readCharacters(tok tokenizer.Tokenizer, text string) (kept, all int) {
 
 	const longest = 2000
 	text = fmt.Sprintf("%.*s", longest, text)
-	known := slices.DeleteFunc(tok.Encode(text), func(id int32) bool { return id == tok.UnkID() })
-	return count(tokenizer.WithSentinels(tok).Decode(known)), count(text)
+	return count(tokenizer.Known(tok, text)), count(text)
 }
 
 // checkDefaultLengths rejects a fitted length that the model or the memory keeps too short for the

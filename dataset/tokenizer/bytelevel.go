@@ -116,6 +116,8 @@ func (t *byteLevel) Decode(ids []int32) string {
 	for _, id := range ids {
 		a, isAdded := t.added[id]
 		switch {
+		case id == t.UnkID():
+			out = append(out, a.Content...)
 		case a.Special && !t.sentinels, id < byteOffset:
 		case isAdded:
 			out = append(out, a.Content...)

@@ -10,7 +10,7 @@
 // On text without special tokens, Encode matches SentencePiece 0.2.3, including on invalid UTF-8.
 // As in Transformers' fast T5 tokenizer, special tokens are extracted first, and each segment
 // between them is encoded separately with its own "▁" prefix. Decode matches Transformers'
-// decode(skip_special_tokens=True).
+// decode(skip_special_tokens=True), except that it keeps the unknown token.
 //
 // The fast tokenizer (Transformers 5.23, tokenizers 0.23) differs from SentencePiece in the
 // following cases, in which this package follows SentencePiece:

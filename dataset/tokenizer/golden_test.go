@@ -88,8 +88,14 @@ func checkGoldens(t *testing.T, tok Tokenizer, g goldenFile) {
 		c.check(t, EncodeTruncated(tok, c.input(), c.Max))
 	}
 	for _, c := range g.Decode {
-		assert.Equalf(t, c.Text, tok.Decode(c.IDs), "Decode(%v)", c.IDs)
+		assert.Equalf(t, c.Text, decodeLikeTransformers(tok, c.IDs), "Decode(%v)", c.IDs)
 	}
+}
+
+// decodeLikeTransformers also skips the unknown token.
+func decodeLikeTransformers(tok Tokenizer, ids []int32) string {
+	isUnknown := func(id int32) bool { return id == tok.UnkID() || tok.Decode([]int32{id}) == unkPiece }
+	return tok.Decode(slices.DeleteFunc(slices.Clone(ids), isUnknown))
 }
 
 func openFile(t testing.TB, path string) Tokenizer {

@@ -37,8 +37,9 @@ func TestSentencePieceBPE(t *testing.T) {
 
 		for i, text := range want.Texts {
 			assert.Equalf(t, c.IDs[i], tok.Encode(text), "%s: %q", c.Name, text)
-			assert.Equalf(t, c.Decoded[i], tok.Decode(c.IDs[i]), "%s: %q", c.Name, text)
+			assert.Equalf(t, c.Decoded[i], decodeLikeTransformers(tok, c.IDs[i]), "%s: %q", c.Name, text)
 		}
+		assert.Equal(t, "<unk>", tok.Decode([]int32{1, 0, 2}), "%s keeps only the unknown token", c.Name)
 	}
 }
 

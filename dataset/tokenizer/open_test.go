@@ -275,7 +275,7 @@ func TestAddedTokens(t *testing.T) {
 		}
 		assert.Equalf(t, c.want, tok.Encode(c.in), "%s: Encode(%q)", c.name, c.in)
 
-		got := tok.Decode(c.want)
+		got := decodeLikeTransformers(tok, c.want)
 		if c.text != "" {
 			assert.Equalf(t, c.text, got, "%s: Decode(%v)", c.name, c.want)
 		}

@@ -22,7 +22,7 @@ type sentencePiece struct {
 
 	surfaces []string // surfaces holds the decoded text of each ID, including "▁".
 	kinds    []kind
-	silent   []bool // silent marks the IDs that Decode skips.
+	silent   []bool // silent marks the special tokens.
 	pad, eos int32
 	digest   [32]byte
 	scratch  *sync.Pool
@@ -196,7 +196,7 @@ func (t *sentencePiece) Decode(ids []int32) string {
 		if id < 0 || int(id) >= len(t.surfaces) {
 			continue
 		}
-		if kept := t.sentinels && t.isSentinel(id); t.silent[id] && !kept {
+		if kept := id == t.model.unk || t.sentinels && t.isSentinel(id); t.silent[id] && !kept {
 			continue
 		}
 

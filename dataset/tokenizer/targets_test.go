@@ -18,6 +18,7 @@ func TestSentinels(t *testing.T) {
 	assert.Equal(t, "<extra_id_0>up<extra_id_1>on", keeping.Decode(plain.Encode("<pad>"+target)))
 	assert.Equal(t, "<extra_id_0>up<extra_id_1>on", Reference(keeping, target))
 	assert.Equal(t, "upon", Reference(plain, target))
+	assert.Equal(t, "a<unk>b", plain.Decode(plain.Encode("<pad>a<unk>b</s>")))
 }
 
 func TestTargetsOfT5(t *testing.T) {
@@ -25,6 +26,8 @@ func TestTargetsOfT5(t *testing.T) {
 
 	assert.Equal(t, "<extra_id_0> up<extra_id_1> on", Reference(tok, "<extra_id_0>up <extra_id_1> on </s>"))
 	assert.Equal(t, "{a}</s>", Reference(tok, "{a}</s>"), "a reference keeps what the model cannot write")
+
+	assert.Equal(t, "n <unk> 5", tok.Decode(tok.Encode("n < 5</s>")))
 
 	for target, want := range map[string][]string{
 		"":                  nil,

@@ -12,7 +12,8 @@ type Tokenizer interface {
 	// text map to their IDs.
 	Encode(text string) []int32
 
-	// Decode converts IDs to text, skipping special tokens and out-of-range IDs.
+	// Decode converts IDs to text, skipping special tokens and out-of-range IDs. It keeps the unknown
+	// token, because "n < 5" would otherwise become "n  5", which looks complete.
 	Decode(ids []int32) string
 
 	// VocabSize returns the number of token IDs. A model's embedding table may be padded beyond it.

@@ -17,7 +17,7 @@ type vocabulary struct {
 	added  []addedToken
 	// raw and normal find the added tokens that match before and after normalization.
 	raw, normal   *specials
-	silent        map[int32]bool // silent marks the IDs that Decode skips.
+	silent        map[int32]bool // silent marks the special tokens.
 	pad, eos, unk int32
 	digest        [32]byte
 }
@@ -114,7 +114,11 @@ func (v *vocabulary) encode(
 // decoded returns the pieces of the IDs that Decode does not skip.
 func (v *vocabulary) decoded(ids []int32) (pieces []string) {
 	for _, id := range ids {
-		if id >= 0 && int(id) < len(v.pieces) && !v.silent[id] {
+		if id < 0 || int(id) >= len(v.pieces) {
+			continue
+		}
+		// The unk_token of a byte-level vocabulary only ends a text, and stands for no character.
+		if !v.silent[id] || id == v.unk || v.pieces[id] == unkPiece {
 			pieces = append(pieces, v.pieces[id])
 		}
 	}

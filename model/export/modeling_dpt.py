@@ -554,9 +554,12 @@ class DptTokenizer:
         return start + keep(ids, limit - len(start + end) if limit else len(ids), self.truncation_side == "left") + end
 
     def target_text(self, ids):
-        skipped = self.base.pad_token_id, self.base.eos_token_id, self.base.unk_token_id
-        ids = [token for token in ids if token not in skipped]
-        return self.base.decode(ids, skip_special_tokens=not self.inputs.get("keep_sentinels"),
+        skipped = {self.base.pad_token_id, self.base.eos_token_id}
+        if not self.inputs.get("keep_sentinels"):
+            skipped.update(self.base.all_special_ids)
+            skipped.update(token for token, added in self.base.added_tokens_decoder.items() if added.special)
+        skipped.discard(self.base.unk_token_id)  # It marks where a character is missing.
+        return self.base.decode([token for token in ids if token not in skipped], skip_special_tokens=False,
                                 spaces_between_special_tokens=False, clean_up_tokenization_spaces=False)
 
     def token_spans(self, text, fields, ids):
