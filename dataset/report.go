@@ -13,12 +13,19 @@ const (
 	sampleLength       = 200 // Sample texts are truncated to this many characters.
 )
 
-// Report shows where predictions succeed and fail. A free-text task has only Samples.
+// Report shows where predictions succeed and fail. A free-text task has only Wrong and Samples.
 type Report struct {
 	Classes []ClassReport `json:"classes,omitempty"` // Classes is sorted by ascending F1.
 	// Confusions has the most frequent first. A last one sums the rest, so that they count every error.
 	Confusions []Confusion `json:"confusions,omitempty"`
-	Samples    []Sample    `json:"samples,omitempty"`
+	// Wrong counts the generated texts that equal none of their references.
+	Wrong   int      `json:"wrong_outputs,omitempty"`
+	Samples []Sample `json:"samples,omitempty"` // Samples has the wrong ones first.
+}
+
+// WrongSamples returns the samples of generated text that are wrong.
+func (r Report) WrongSamples() []Sample {
+	return r.Samples[:min(max(r.Wrong, 0), reportedSamples, len(r.Samples))]
 }
 
 // ClassReport holds the scores of one class in percent. An undefined score is 0.
@@ -71,9 +78,14 @@ func (s *Split) Report(predictions []string) *Report {
 		r.Confusions = s.confusions(predictions)
 	}
 
+	s, predictions = s.mergeReferences(predictions)
 	byOutcome := map[bool][]int{}
 	for i, e := range s.Eval {
 		right := predictions[i] == e.Target && e.Unseen == nil
+		if e.Answers != nil {
+			right = bestScore(exactMatch, e.Answers, predictions[i]) == 1
+			r.Wrong += int(oneIf(!right))
+		}
 		byOutcome[right] = append(byOutcome[right], i)
 	}
 

@@ -66,3 +66,16 @@ func TestConfusionsCountEveryError(t *testing.T) {
 	assert.Equal(t, Confusion{"b", "a", 1}, list[1])
 	assert.Equal(t, Confusion{"(4 other pairs)", "", 4}, list[reportedConfusions])
 }
+
+func TestAnyReferenceMakesAnOutputRight(t *testing.T) {
+	task, err := Lookup(Pairs)
+	require.NoError(t, err)
+	s := &Split{Task: task, Template: DPT, Labeled: true}
+	for _, row := range [][2]string{{"greet", "hi"}, {"greet", "hello"}, {"part", "bye"}} {
+		s.Eval = append(s.Eval, Example{Source: row[0], Target: row[1], Answers: []string{row[1]}})
+	}
+
+	r := s.Report([]string{" hello", " hello", "Bye"})
+	assert.Equal(t, 1, r.Wrong)
+	assert.Equal(t, []Sample{{"part", "bye", "Bye"}}, r.WrongSamples())
+}

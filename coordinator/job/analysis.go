@@ -4,13 +4,21 @@ import (
 	"encoding/json"
 	"slices"
 
+	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/objective"
 )
 
 // Analysis is the report of an evaluation, which a run keeps for the candidates for its result.
 type Analysis struct {
 	dataset.Report // Report is empty for a multi-task job.
+	// Intervals are stored, because a status omits the tally and must not wait for its resamples.
+	dataset.Intervals
+	// AtLimit counts the outputs that reach the maximum target length, and LongTargets those of them whose
+	// target exceeds it too.
+	AtLimit     int `json:"outputs_at_limit,omitempty"`
+	LongTargets int `json:"long_targets,omitempty"`
 	// Unseen counts the examples with a label that training lacks.
 	Unseen int `json:"unseen_labels,omitempty"`
 	// Tally is nil if it would exceed maxAnalysisBytes, and for the cross-validation of a multi-label head.
@@ -35,17 +43,31 @@ func (a Analysis) encode() []byte {
 	return data
 }
 
-// WithoutTally returns the [dataset.Report] in an encoded Analysis, or nil if it has none.
-func WithoutTally(analysis []byte) []byte {
-	var a Analysis
-	if json.Unmarshal(analysis, &a.Report) != nil {
-		return nil
+// ParseAnalysis decodes all of an Analysis but its tally. The result is zero if that is empty or invalid.
+func ParseAnalysis(encoded []byte) Analysis {
+	var a struct {
+		Analysis
+		Tally json.RawMessage `json:"tally"` // It hides the embedded one, which takes long to decode.
 	}
-	return a.encode()
+	if json.Unmarshal(encoded, &a) != nil {
+		return Analysis{}
+	}
+	return a.Analysis
 }
 
-// analyze returns the analysis of predictions that Score accepts, without a tally.
-func (s *EvalSet) analyze(texts []string) (a Analysis) {
+// WithoutTally returns the rest of an encoded Analysis, or nil if that is empty.
+func WithoutTally(encoded []byte) []byte { return ParseAnalysis(encoded).encode() }
+
+// analyze returns the analysis of outputs and their texts, without the tally and its intervals.
+func (s *EvalSet) analyze(outputs []*coordpb.Output, texts []string) (a Analysis) {
+	for i, output := range outputs {
+		if o := s.Objective(i); objective.AtLimit(o, output.Tokens) {
+			a.AtLimit++
+			if o.Target(s.examples[i]).Truncated() {
+				a.LongTargets++
+			}
+		}
+	}
 	for _, split := range s.Splits {
 		unseen, _ := split.Unseen()
 		a.Unseen += unseen
@@ -84,5 +106,6 @@ func (j *Job) AnalyzeFit(s adapter.FitScores) []byte {
 	a.Report = *split.Report(predictions)
 	a.Samples = nil
 	a.Tally, _ = split.Tally(predictions) // It fails only without examples.
+	a.Intervals = a.Tally.Intervals()
 	return a.encode()
 }

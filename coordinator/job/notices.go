@@ -5,6 +5,9 @@ import (
 	"encoding/json"
 	"log/slog"
 	"slices"
+	"strings"
+
+	"github.com/dptune/dpt/model/adapter"
 )
 
 // LogRecord is a record that a job logged while it was loaded.
@@ -44,6 +47,47 @@ func ParseNotices(encoded []byte) []LogRecord {
 		return nil
 	}
 	return notices
+}
+
+// unwritableMessage starts the warning about such targets. Runs store it, so it must not change.
+const unwritableMessage = "the tokenizer cannot write some targets"
+
+// Unwritable describes the parts of a job's targets that no output can have.
+type Unwritable struct {
+	Characters string // Characters lists the most frequent ones, with spaces between them.
+	Share      string // Share is that of the checked targets, as in "38%".
+	Advice     string // Advice may be empty.
+}
+
+// FindUnwritable returns the first such warning among a job's notices, or nil.
+func FindUnwritable(notices []LogRecord) *Unwritable {
+	for _, n := range notices {
+		advice, found := strings.CutPrefix(n.Message, unwritableMessage)
+		if !found {
+			continue
+		}
+		attrs := map[string]string{}
+		for _, attr := range n.Attrs {
+			attrs[attr[0]] = attr[1]
+		}
+		return &Unwritable{attrs["characters"], attrs["share"], strings.TrimPrefix(advice, "; ")}
+	}
+	return nil
+}
+
+// String returns a clause such as "the tokenizer cannot write part of 38% of the targets: < {".
+func (u *Unwritable) String() string {
+	return "the tokenizer cannot write part of " + u.Share + " of the targets: " + u.Characters
+}
+
+// Limitations returns the facts of a model card that follow from a job's notices. Whoever uses the result
+// has not seen its log.
+func Limitations(notices []LogRecord) []adapter.Fact {
+	u := FindUnwritable(notices)
+	if u == nil {
+		return nil
+	}
+	return []adapter.Fact{{Name: "limitation", Value: u.String() + " (outputs have <unk> there, or omit it)"}}
 }
 
 // publicTextKeys lists the text attributes that a notice keeps. Any other may quote the job's

@@ -107,7 +107,8 @@ func (j *Job) Score(s Scoring) (*Scores, error) {
 		return scores, err
 	}
 
-	analysis := set.analyze(texts)
+	analysis := set.analyze(s.Outputs, texts)
+	analysis.Intervals = tally.Intervals()
 	if set == j.Eval { // A sample only nominates a state, which is then scored on all rows.
 		analysis.Tally = tally
 	}

@@ -31,7 +31,8 @@ func ReadFacts(dir string, step ids.Step) ([]adapter.Fact, error) {
 	if err != nil {
 		return nil, err
 	}
-	return scores{evaluations, f.Majority, f.UntunedEvaluation}.facts(f.Spec, f.EvalOverlap, step)
+	facts, err := scores{evaluations, f.Majority, f.UntunedEvaluation}.facts(f.Spec, f.EvalOverlap, step)
+	return append(facts, job.Limitations(job.ParseNotices(f.Notices))...), err
 }
 
 // at returns the latest evaluation of a step, or nil.

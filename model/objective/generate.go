@@ -30,6 +30,13 @@ func (g generator) Training(e dataset.Example) (source, target []int32) {
 	return exchange.Source, exchange.Target
 }
 
+// AtLimit reports whether an output ends because it has reached the maximum target length, and not because
+// the model ended it.
+func AtLimit(o Objective, output []int32) bool {
+	_, maxNew := o.Request()
+	return maxNew > 0 && len(output) == maxNew // The output lacks the end-of-sequence token.
+}
+
 // exchangeOf returns the conversation of an example and its reply, which is empty if it is unlabeled.
 func exchangeOf(e dataset.Example) (tokenizer.Conversation, tokenizer.Message) {
 	c, reply := e.Exchange()

@@ -48,6 +48,8 @@ type summaryFields struct {
 	EvalUntuned     json.RawMessage `json:"eval_untuned,omitempty"`
 	EvalFinal       json.RawMessage `json:"eval_final,omitempty"`
 	EvalSampled     []string        `json:"eval_sampled,omitempty"` // EvalSampled names the scores from a sample.
+	AtLimit         int             `json:"outputs_at_limit,omitempty"`
+	Unwritable      string          `json:"unwritable_characters,omitempty"`
 	AdapterStep     int64           `json:"adapter_step"`
 	AdapterFile     string          `json:"adapter_file,omitempty"`
 	Adapter         string          `json:"adapter,omitempty"` // Adapter is the PEFT directory.
@@ -76,6 +78,11 @@ func (r *Summary) fields() summaryFields {
 
 	if share, known := r.Spec.ShareRead(ids.Step(r.Step)); known {
 		f.ShareRead = share
+	}
+	analysis, _ := bestAnalysis(&r.Outcome)
+	f.AtLimit = analysis.AtLimit
+	if u := job.FindUnwritable(job.ParseNotices(r.Notices)); u != nil {
+		f.Unwritable = u.Characters
 	}
 	if r.Epochs > 1 {
 		f.TrainLossBefore = r.FirstEpochLoss
@@ -212,12 +219,19 @@ func (r *Summary) writeContinuation(w io.Writer) {
 	}
 	last := score(r.Evaluations[n-1])
 	asGood := func(e outputs.EvalLine) bool { return score(e) >= last }
-	if last >= jobview.PerfectScore || slices.ContainsFunc(r.Evaluations[:n-1], asGood) {
+	var metrics dataset.Metrics
+	_ = json.Unmarshal(r.Evaluations[n-1].Metrics, &metrics) // The table has just read them.
+	isPerfect := last >= jobview.PerfectScore || jobview.IsExact(metrics)
+	if isPerfect || slices.ContainsFunc(r.Evaluations[:n-1], asGood) {
 		return
 	}
 
 	steps := fmt.Sprint(2 * r.Step)
-	fmt.Fprint(w, "The score was still rising. To train longer, ")
+	trend := "score was still rising"
+	if r.Spec.MetricForBest == job.MetricLoss {
+		trend = "validation loss was still falling"
+	}
+	fmt.Fprintf(w, "The %s. To train longer, ", trend)
 	if r.Settings == nil { // Another machine has the job's state.
 		fmt.Fprintf(w, "run dpt resume with --steps %s on the coordinator's machine.\n", steps)
 		return

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/dptune/dpt/cmd/internal/jobview"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model/hub"
@@ -23,9 +24,9 @@ func hasSeenItsTasks(spec job.Spec) bool {
 }
 
 // beatsUntuned reports whether a score exceeds that of the untuned model, or that was not evaluated.
-func beatsUntuned(best dataset.Metric, baselines []scoreRow) bool {
-	return !slices.ContainsFunc(baselines, func(b scoreRow) bool {
-		score, ok := b.metrics.Get(best.Name)
-		return strings.HasPrefix(b.name, "untuned model") && ok && best.Value <= score
+func beatsUntuned(spec job.Spec, best jobview.Scores, baselines []jobview.Scores) bool {
+	return !slices.ContainsFunc(baselines, func(b jobview.Scores) bool {
+		_, unbeaten := jobview.NoGain(spec, best, b)
+		return strings.HasPrefix(b.Name, jobview.Untuned) && unbeaten
 	})
 }

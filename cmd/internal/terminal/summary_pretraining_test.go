@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/assert"
 
+	"github.com/dptune/dpt/cmd/internal/jobview"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
 )
@@ -29,12 +30,13 @@ func TestNoGainOnATaskFromPretraining(t *testing.T) {
 		{"google/t5-v1_1-small", "rte", 60, moreSteps, pretraining},
 		{"google-t5/t5-small", "pairs", 60, moreSteps, pretraining},
 	} {
-		baselines := []scoreRow{
-			{name: dataset.MajorityClass, metrics: accuracy(55)},
-			{name: "untuned model (template t5)", metrics: accuracy(c.untuned)},
+		baselines := []jobview.Scores{
+			{Name: dataset.MajorityClass, Metrics: accuracy(55)},
+			{Name: "untuned model (template t5)", Metrics: accuracy(c.untuned)},
 		}
 		var text strings.Builder
-		warnIfNoGain(&text, accuracy(50), baselines, outcomeOf(job.Spec{Model: snapshot(c.model), Task: c.task}))
+		res := outcomeOf(job.Spec{Model: snapshot(c.model), Task: c.task})
+		warnIfNoGain(&text, jobview.Scores{Metrics: accuracy(50)}, baselines, res, true)
 		assert.Contains(t, text.String(), c.want, c)
 		assert.NotContains(t, text.String(), c.not, c)
 	}

@@ -17,16 +17,6 @@ import (
 	"github.com/dptune/dpt/model/adapter"
 )
 
-// imbalancedShare is the majority class's percentage from which class weights are suggested.
-const imbalancedShare = 70
-
-// scoreRow is a row of the summary's table.
-type scoreRow struct {
-	name    string
-	metrics dataset.Metrics
-	loss    string
-}
-
 // writeScores prints the initial, best and final evaluations below the baselines, and warns if the
 // best one does not beat them.
 func writeScores(w io.Writer, res *outputs.Outcome) (err error) {
@@ -34,23 +24,24 @@ func writeScores(w io.Writer, res *outputs.Outcome) (err error) {
 		if res.Settings == nil || res.Settings.EvalEvery >= 0 {
 			fmt.Fprintln(w, "There is no score without a validation split, so the result is the last step.")
 		}
+		warnOfUnwritable(w, res)
 		return nil
 	}
 
-	rowOf := func(name string, e outputs.EvalLine) scoreRow {
-		row := scoreRow{name: name, loss: fmt.Sprintf("%.4f", e.Loss)}
+	rowOf := func(name string, e outputs.EvalLine) jobview.Scores {
+		row := jobview.Scores{Name: name, Loss: &e.Loss}
 		if e.Examples < int64(res.Spec.EvalExamples) {
-			row.name += fmt.Sprintf(", sample of %d", e.Examples)
+			row.Name += fmt.Sprintf(", sample of %d", e.Examples)
 		}
-		err = errors.Join(err, json.Unmarshal(e.Metrics, &row.metrics))
+		err = errors.Join(err, json.Unmarshal(e.Metrics, &row.Metrics))
 		return row
 	}
 
-	var baselines, trained []scoreRow
+	var baselines, trained []jobview.Scores
 	if res.Majority != nil {
 		var majority dataset.Baseline
 		err = json.Unmarshal(res.Majority, &majority)
-		baselines = append(baselines, scoreRow{name: majority.Name, metrics: majority.Metrics})
+		baselines = append(baselines, jobview.Scores{Name: majority.Name, Metrics: majority.Metrics})
 	}
 
 	if res.UntunedEvaluation != nil {
@@ -61,8 +52,7 @@ func writeScores(w io.Writer, res *outputs.Outcome) (err error) {
 		baselines = append(baselines, rowOf(name, *res.UntunedEvaluation))
 	}
 
-	var best scoreRow
-	var report dataset.Report
+	var best jobview.Scores
 	for _, e := range res.Evaluations {
 		fitted := res.Spec.StepKind(ids.Step(e.Step)) == coordpb.StepKind_STEP_KIND_FIT
 		isInitialAdapter := e.Step == 0 && res.Spec.ContinuesAdapter()
@@ -78,9 +68,6 @@ func writeScores(w io.Writer, res *outputs.Outcome) (err error) {
 			}
 			best = rowOf(name, e)
 			trained = append(trained, best)
-			if len(e.Report) > 0 {
-				err = errors.Join(err, json.Unmarshal(e.Report, &report))
-			}
 		case isInitialAdapter:
 			trained = append(trained, rowOf(jobview.Initial, e))
 		case e.Step == 0:
@@ -110,20 +97,23 @@ func writeScores(w io.Writer, res *outputs.Outcome) (err error) {
 	}
 
 	table := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
-	for _, m := range best.metrics {
+	for _, m := range best.Metrics {
 		fmt.Fprint(table, "\t", m.Name)
 	}
 
 	fmt.Fprintln(table, "\tloss")
 	for _, row := range slices.Concat(baselines, trained) {
-		fmt.Fprint(table, "  ", row.name, "\t")
-		for _, m := range best.metrics {
-			if v, ok := row.metrics.Get(m.Name); ok {
+		fmt.Fprint(table, "  ", row.Name, "\t")
+		for _, m := range best.Metrics {
+			if v, ok := row.Metrics.Get(m.Name); ok {
 				fmt.Fprintf(table, "%.2f", v)
 			}
 			fmt.Fprint(table, "\t")
 		}
-		fmt.Fprintln(table, row.loss)
+		if row.Loss != nil {
+			fmt.Fprintf(table, "%.4f", *row.Loss)
+		}
+		fmt.Fprintln(table)
 	}
 
 	if err := table.Flush(); err != nil {
@@ -133,7 +123,11 @@ func writeScores(w io.Writer, res *outputs.Outcome) (err error) {
 	if res.EvalOverlap > 0 {
 		fmt.Fprintf(w, "Note: %s.\n", outputs.DescribeOverlap(res.EvalOverlap))
 	}
-	writeWeaknesses(w, report)
+	analysis, examples := bestAnalysis(res)
+	writeWeaknesses(w, analysis.Report)
+	writeWrongOutputs(w, analysis.Report)
+	hasCause := warnOfLengthLimit(w, analysis, examples, res.Spec)
+	hasCause = warnOfUnwritable(w, res) || hasCause
 	if res.Spec.ConvertsAdapter() && res.Evaluations[0].Step == 0 {
 		fmt.Fprintln(w, "Warning: step 0 is a conversion of the initial adapter, which itself may score higher.")
 		fmt.Fprintln(w, "Compare it with dpt eval, or continue it with its own method and head.")
@@ -141,7 +135,7 @@ func writeScores(w io.Writer, res *outputs.Outcome) (err error) {
 	if res.AdapterStep == 0 && res.Spec.ContinuesAdapter() {
 		warnOfUnchangedAdapter(w, res.Spec)
 	} else {
-		warnIfNoGain(w, best.metrics, baselines, res)
+		warnIfNoGain(w, best, baselines, res, !hasCause)
 	}
 	if res.AdapterStep == 0 && res.Spec.Ancestor == nil {
 		fmt.Fprintln(w, "Training did not improve on step 0, so the result is untrained.", lastWeights(res.Spec))
@@ -181,62 +175,4 @@ func writeWeaknesses(w io.Writer, r dataset.Report) {
 	for _, c := range r.Confusions[:min(shown, len(r.Confusions))] {
 		fmt.Fprintf(w, "  %q predicted as %q: %d\n", c.Label, c.Predicted, c.Count)
 	}
-}
-
-// warnIfNoGain compares the metric that selects the best state, or else the first one. With class
-// weights it compares macro-F1, because they trade accuracy for it.
-func warnIfNoGain(w io.Writer, best dataset.Metrics, baselines []scoreRow, res *outputs.Outcome) {
-	spec := res.Spec
-	name := spec.MetricForBest
-	if spec.WeightsClasses() {
-		name = "f1_macro"
-	}
-	index := slices.IndexFunc(best, func(m dataset.Metric) bool { return m.Name == name })
-	m := best[max(0, index)]
-	if m.Value == 0 { // Exact match can stay at zero while F1 improves.
-		m = best[len(best)-1]
-	}
-
-	for _, b := range baselines {
-		v, ok := b.metrics.Get(m.Name)
-		if !ok || m.Value > v {
-			continue
-		}
-
-		share, _ := b.metrics.Get("accuracy")
-		majority := b.name == dataset.MajorityClass
-		if majority && share == 100 {
-			fmt.Fprintln(w, "Warning: all validation examples have the same label, so these scores say nothing.")
-			fmt.Fprintln(w, "Add examples of the other classes, or pass --val-data.")
-			return
-		}
-
-		fmt.Fprintf(w, "Warning: the best %s does not beat the %s.\n", m.Name, b.name)
-		fitsHead := spec.FitExamples() > 0
-		switch {
-		case hasSeenItsTasks(spec) && !beatsUntuned(m, baselines):
-			fmt.Fprintln(w, "This T5 saw SuperGLUE's training sets in pretraining, so an adapter has little to add.")
-		case fitsHead && majority && share >= imbalancedShare && !spec.WeightsClasses():
-			fmt.Fprintln(w, "The classes are imbalanced. Try --class-weights balanced, or add rare examples.")
-		case spec.OnlyFitsHead(): // The fit has converged, and has no learning rate.
-			fmt.Fprintln(w, "Add examples, or try --method lora or a larger --model with another --out.")
-		case res.StoppedEarly != "":
-			fmt.Fprintf(w, "Try more examples, another --lr, %sor a larger --model.\n", moreCapacity(spec.Method))
-		default:
-			fmt.Fprintf(w, "Try more --steps, another --lr, %sor a larger --model.\n", moreCapacity(spec.Method))
-		}
-
-		return
-	}
-}
-
-// moreCapacity suggests how to train more parameters than a method does, as an item of a list.
-func moreCapacity(method string) string {
-	switch method {
-	case adapter.MethodFull:
-		return ""
-	case adapter.MethodLoRA:
-		return "a higher --lora-r, more --target-modules, "
-	}
-	return "--method lora, "
 }

@@ -84,7 +84,7 @@ func TestNoGainAdviceFitsTheMethod(t *testing.T) {
 		var spec job.Spec
 		var b strings.Builder
 		spec.Method = method
-		warnIfNoGain(&b, metrics, []scoreRow{{metrics: metrics}}, outcomeOf(spec))
+		warnIfNoGain(&b, jobview.Scores{Metrics: metrics}, []jobview.Scores{{Metrics: metrics}}, outcomeOf(spec), true)
 		assert.Contains(t, b.String(), want, method)
 	}
 }
@@ -95,7 +95,7 @@ func TestNoGainAdviceForAFittedHeadOmitsGradientFlags(t *testing.T) {
 	var b strings.Builder
 	spec.Steps = 1
 	spec.Head = &adapter.HeadConfig{Fit: &adapter.FitConfig{Examples: 10}}
-	warnIfNoGain(&b, metrics, []scoreRow{{metrics: metrics}}, outcomeOf(spec))
+	warnIfNoGain(&b, jobview.Scores{Metrics: metrics}, []jobview.Scores{{Metrics: metrics}}, outcomeOf(spec), true)
 	got := b.String()
 	assert.Contains(t, got, "--method lora")
 	assert.NotContains(t, got, "--lr", "want --method lora and no --lr")
@@ -119,8 +119,8 @@ func TestNoGainAdviceFitsTheClasses(t *testing.T) {
 		var spec job.Spec
 		var b strings.Builder
 		spec.Head = &adapter.HeadConfig{Fit: &adapter.FitConfig{Examples: 10}, ClassWeights: c.weights}
-		baselines := []scoreRow{{name: dataset.MajorityClass, metrics: c.majority}}
-		warnIfNoGain(&b, c.best, baselines, outcomeOf(spec))
+		baselines := []jobview.Scores{{Name: dataset.MajorityClass, Metrics: c.majority}}
+		warnIfNoGain(&b, jobview.Scores{Metrics: c.best}, baselines, outcomeOf(spec), true)
 		assert.Containsf(t, b.String(), c.want, "%v against %v", c.best, c.majority)
 		assert.Equalf(t, c.want == "", b.Len() == 0, "%v against %v: got %q, want %q", c.best, c.majority, &b, c.want)
 	}
@@ -136,8 +136,8 @@ func TestGainWithoutExactMatches(t *testing.T) {
 	scores := func(f1 float64) dataset.Metrics { return dataset.Metrics{{Name: "em"}, {Name: "f1", Value: f1}} }
 	for f1, want := range map[float64]string{40: "", 10: "Warning: the best f1 does not beat the untuned model."} {
 		var text strings.Builder
-		warnIfNoGain(&text, scores(f1), []scoreRow{{name: "untuned model", metrics: scores(14)}},
-			&outputs.Outcome{})
+		warnIfNoGain(&text, jobview.Scores{Metrics: scores(f1)}, []jobview.Scores{{Name: "untuned model", Metrics: scores(14)}},
+			&outputs.Outcome{}, true)
 		got, _, _ := strings.Cut(text.String(), "\n")
 		assert.Equalf(t, want, got, "F1 %v", f1)
 	}
@@ -145,9 +145,9 @@ func TestGainWithoutExactMatches(t *testing.T) {
 
 func TestEarlyStopDoesNotSuggestMoreSteps(t *testing.T) {
 	scores := dataset.Metrics{{Name: "f1", Value: 10}}
-	baselines := []scoreRow{{name: "untuned model", metrics: scores}}
+	baselines := []jobview.Scores{{Name: "untuned model", Metrics: scores}}
 	var text strings.Builder
-	warnIfNoGain(&text, scores, baselines, &outputs.Outcome{Run: run.Run{StoppedEarly: "stopped early"}})
+	warnIfNoGain(&text, jobview.Scores{Metrics: scores}, baselines, &outputs.Outcome{Run: run.Run{StoppedEarly: "stopped early"}}, true)
 
 	assert.Contains(t, text.String(), "Try more examples")
 	assert.NotContains(t, text.String(), "--steps")

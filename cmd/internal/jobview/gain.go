@@ -1,0 +1,63 @@
+package jobview
+
+import (
+	"slices"
+
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/dataset"
+)
+
+// Scores are those of an evaluated state or of a baseline.
+type Scores struct {
+	Name    string
+	Metrics dataset.Metrics
+	Loss    *float64 // Loss is nil for a trivial baseline, and wherever else it is unknown.
+}
+
+// Leading returns the metric that is compared with the baselines: the one that selects the best state, or
+// else the first. With class weights it is macro-F1, because they trade accuracy for it.
+func Leading(spec job.Spec, metrics dataset.Metrics) dataset.Metric {
+	name := spec.MetricForBest
+	if spec.WeightsClasses() {
+		name = "f1_macro"
+	}
+	index := slices.IndexFunc(metrics, func(m dataset.Metric) bool { return m.Name == name })
+	if m := metrics[max(0, index)]; m.Value > 0 {
+		return m
+	}
+	return metrics[len(metrics)-1] // Exact match can stay at zero while F1 improves.
+}
+
+// IsExact reports whether every generated text equals its target.
+func IsExact(metrics dataset.Metrics) bool {
+	exact, _ := metrics.Get("exact_match")
+	return exact >= PerfectScore
+}
+
+// NoGain reports whether a job's best state fails to beat a baseline, and names the measure.
+func NoGain(spec job.Spec, best, baseline Scores) (measure string, unbeaten bool) {
+	if len(best.Metrics) == 0 || IsExact(best.Metrics) && !IsExact(baseline.Metrics) {
+		return "", false
+	}
+	reaches := func(m dataset.Metric) bool {
+		value, ok := baseline.Metrics.Get(m.Name)
+		return ok && value >= m.Value
+	}
+
+	tasks, _ := spec.Tasks() // An invalid task has no scores.
+	hasNoLabels := func(task dataset.Task) bool { return task.LabelNames() == nil }
+	switch {
+	case spec.MetricForBest != job.MetricLoss || !slices.ContainsFunc(tasks, hasNoLabels):
+		// The loss of labels is no measure here, because the untuned model may have another head or template.
+	case best.Loss != nil && baseline.Loss != nil:
+		return "loss", *best.Loss >= *baseline.Loss
+	default:
+		// ROUGE can rate a copy of the input as perfect, so it counts only if the exact match agrees.
+		_, seesAll := best.Metrics.Get("exact_match")
+		beats := func(m dataset.Metric) bool { return !reaches(m) }
+		return "score in each metric", seesAll && !slices.ContainsFunc(best.Metrics, beats)
+	}
+
+	m := Leading(spec, best.Metrics)
+	return m.Name, reaches(m)
+}
