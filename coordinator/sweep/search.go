@@ -1,8 +1,10 @@
 package sweep
 
 import (
+	"cmp"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 
 	"github.com/dptune/dpt/coordinator/run"
@@ -13,7 +15,11 @@ type Found struct {
 	Dir string
 	Run *run.Run // Run is nil if the run is only planned, or if Err is set.
 	Err error    // Err tells why Dir cannot be read.
+	// Group is equal for planned runs that differ only in their seed. It is empty if no plan has the run.
+	Group string
 }
+
+var seedFlag = regexp.MustCompile(`(^| )--seed=\d+`)
 
 // searchDepth reaches the runs of a sweep's shards from the sweep's parent.
 const searchDepth = 4
@@ -21,17 +27,19 @@ const searchDepth = 4
 // Search returns each run in and below dirs once, including those that a sweep has only planned. It
 // fails only if one of dirs itself cannot be read, so that one corrupt run does not hide the others.
 func Search(dirs ...string) (found []Found, _ error) {
-	seen := map[string]bool{}
+	indexOf := map[string]int{}
 	for _, dir := range dirs {
 		below, err := search(filepath.Clean(dir), searchDepth)
 		if err != nil {
 			return nil, err
 		}
 		for _, f := range below {
-			if !seen[f.Dir] {
-				seen[f.Dir] = true
-				found = append(found, f)
+			if i, seen := indexOf[f.Dir]; seen {
+				found[i].Group = cmp.Or(found[i].Group, f.Group)
+				continue
 			}
+			indexOf[f.Dir] = len(found)
+			found = append(found, f)
 		}
 	}
 	return found, nil
@@ -68,7 +76,8 @@ func search(dir string, depth int) (found []Found, _ error) {
 
 	plan, err := ReadPlan(dir)
 	for _, planned := range plan.Runs {
-		found = append(found, Found{Dir: filepath.Join(dir, RunsDir, planned.Name)})
+		group := "dpt train " + seedFlag.ReplaceAllString(planned.Flags, "")
+		found = append(found, Found{Dir: filepath.Join(dir, RunsDir, planned.Name), Group: group})
 	}
 	return found, err
 }

@@ -3,6 +3,7 @@ package sweep
 import (
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -30,7 +31,35 @@ func (s Shard) Dir(root string) string {
 	if s.Count == 0 {
 		return root
 	}
-	return filepath.Join(root, fmt.Sprintf("shard-%d-of-%d", s.Index, s.Count))
+	return filepath.Join(root, fmt.Sprintf(shardName, s.Index, s.Count))
+}
+
+const shardName = "shard-%d-of-%d"
+
+// MissingShards names the other shards of the sweeps that have planned the runs. A shard that has not
+// started has no plan, so nothing else shows that its runs are missing.
+func MissingShards(runs []Found) (names []string) {
+	started := map[Shard]bool{}
+	var counts []int
+	for _, f := range runs {
+		var s Shard
+		sweepDir := filepath.Base(filepath.Dir(filepath.Dir(f.Dir)))
+		const mostShards = 1 << 16
+		if _, err := fmt.Sscanf(sweepDir, shardName, &s.Index, &s.Count); err == nil && s.Count <= mostShards {
+			started[s] = true
+			counts = append(counts, s.Count)
+		}
+	}
+
+	slices.Sort(counts)
+	for _, count := range slices.Compact(counts) {
+		for index := range count {
+			if s := (Shard{index, count}); !started[s] {
+				names = append(names, s.Dir(""))
+			}
+		}
+	}
+	return names
 }
 
 // Has reports whether the shard has run i of the grid.

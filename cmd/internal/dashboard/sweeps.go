@@ -28,8 +28,9 @@ import (
 type sweeps struct {
 	root string // root is set by Dashboard.WatchDir.
 
-	mu    sync.Mutex
-	cache []*sweepView // Several versions are kept, because browsers refresh at different times.
+	mu       sync.Mutex
+	reporter report.Reporter
+	cache    []*sweepView // Several versions are kept, because browsers refresh at different times.
 }
 
 // sweepView is the template data of a sweep.
@@ -99,7 +100,7 @@ func (s *sweeps) get(list *rundir.Status, run string) *sweepView {
 	if i := slices.IndexFunc(s.cache, hasSameResults); i >= 0 {
 		v.Comparison = s.cache[i].Comparison
 	} else {
-		v.Comparison, v.Err = report.Compare(filepath.Join(s.root, dir))
+		v.Comparison, v.Err = s.reporter.Compare(filepath.Join(s.root, dir))
 	}
 
 	const olderVersions = 7

@@ -143,7 +143,7 @@ func (b *backbone) addHead(r *row) {
 
 // fitted returns the cell of the runs' scores right after the fit. It has no runs if they fit no head.
 func (c *cell) fitted() *cell {
-	fitted := &cell{column: c.column, settings: c.settings, headAlone: true}
+	fitted := &cell{column: c.column, settings: c.settings, missing: c.missing, headAlone: true}
 	for _, run := range c.runs {
 		for _, e := range run.Evaluations {
 			if e.Step != 1 || !run.fitsHeadFirst() {

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 
+	"gonum.org/v1/gonum/stat"
+
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/model/prompt"
@@ -25,7 +27,7 @@ func (g *grid) curvesFigure(model *backbone) figure {
 			if c == nil {
 				continue
 			}
-			s := series{name: r.legendName(r.varied), color: colorOf(r), style: curve}
+			s := series{name: r.legendName(r.varied) + r.shortfall(col.leading()), color: colorOf(r), style: curve}
 			if slices.ContainsFunc(c.runs, (*finishedRun).hasSampledEvaluations) {
 				score.title = strings.TrimPrefix(g.panelTitle(col)+", evaluated on a sample", ", ")
 				loss.title = score.title
@@ -59,7 +61,7 @@ func (g *grid) curvesFigure(model *backbone) figure {
 // curveOf returns a value's mean and range over the runs of a cell, or nil if that has fewer than two
 // points. It omits the steps that a run lacks, because the mean would jump where a seed stopped early.
 func curveOf(c *cell, value func(*finishedRun, outputs.EvalLine) float64) (points []point) {
-	byStep := map[ids.Step]samples{}
+	byStep := map[ids.Step][]float64{}
 	for _, r := range c.runs {
 		for _, e := range r.Evaluations {
 			if v := value(r, e); !math.IsNaN(v) {
@@ -70,7 +72,7 @@ func curveOf(c *cell, value func(*finishedRun, outputs.EvalLine) float64) (point
 
 	for _, step := range slices.Sorted(maps.Keys(byStep)) {
 		if s := byStep[step]; len(s) == len(c.runs) {
-			points = append(points, point{x: float64(step), y: s.mean(), low: slices.Min(s), high: slices.Max(s)})
+			points = append(points, point{x: float64(step), y: stat.Mean(s, nil), low: slices.Min(s), high: slices.Max(s)})
 		}
 	}
 	if len(points) < 2 {

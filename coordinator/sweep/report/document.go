@@ -43,6 +43,8 @@ type Table struct {
 	Head   []string
 	Texts  int // Texts is the number of text columns.
 	Groups []group
+	// HasScores is set if a narrow page must show every column, so that it wraps each row.
+	HasScores bool
 }
 
 // group is a set of rows with an optional heading.

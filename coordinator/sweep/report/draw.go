@@ -88,7 +88,7 @@ func (f figure) draw() (p picture, err error) {
 	}
 
 	w := panelWidth * max(1.5, vg.Length(width))
-	key.addUntrained(f)
+	key.addWarnings(f)
 	lines := key.lines(w - 2*margin)
 	head := legendHeight*vg.Length(len(lines)) + margin
 	h := panelHeight*vg.Length(len(f.panels)) + head
@@ -155,13 +155,13 @@ func (l *legend) add(s series, look look, thumbs ...plot.Thumbnailer) {
 	}
 }
 
-// addUntrained explains the ring around a point, if the figure has one.
-func (l *legend) addUntrained(f figure) {
-	for _, p := range slices.Concat(f.panels...) {
-		for _, s := range p.series {
-			if slices.ContainsFunc(s.points, func(at point) bool { return at.untrained }) {
-				ring := &plotter.Scatter{GlyphStyle: untrainedRing}
-				l.add(series{name: "untrained in at least one seed"}, look{}, ring)
+// addWarnings explains the outlines around the figure's points.
+func (l *legend) addWarnings(f figure) {
+	for _, w := range warnings {
+		hasWarning := func(s series) bool { return slices.ContainsFunc(s.points, w.applies) }
+		for _, p := range slices.Concat(f.panels...) {
+			if slices.ContainsFunc(p.series, hasWarning) {
+				l.add(series{name: w.name}, look{}, &plotter.Scatter{GlyphStyle: w.style})
 			}
 		}
 	}

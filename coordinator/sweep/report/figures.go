@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 
+	"gonum.org/v1/gonum/stat"
+
 	"github.com/dptune/dpt/coordinator/sweep"
 	"github.com/dptune/dpt/model/adapter"
 )
@@ -49,6 +51,7 @@ const (
 type point struct {
 	x, y, low, high float64
 	untrained       bool // untrained is set if that holds for any of its runs.
+	lacksSeed       bool
 }
 
 func single(x, y float64) point { return point{x: x, y: y, low: y, high: y} }
@@ -79,21 +82,22 @@ func colorOf(r *row) int {
 
 // pointOf returns a row's mean over the columns, and its range over the seeds that all of them have.
 func pointOf(r *row, x float64, columns []column) point {
-	var means samples
-	bySeed := map[uint64]samples{}
+	var measures []measure
+	bySeed := map[uint64][]float64{}
 	for _, col := range columns {
-		means = append(means, r.mean(col))
+		measures = append(measures, col.leading())
 		for _, run := range cmp.Or(r.cells[col], &cell{}).runs {
 			bySeed[run.Spec.Seed] = append(bySeed[run.Spec.Seed], score(run.Metrics, col.lead))
 		}
 	}
 
-	p := single(x, means.mean())
-	p.untrained = slices.ContainsFunc(columns, func(col column) bool { return r.cells[col].untrained() > 0 })
+	p := single(x, meanOver(measures, r.meanIn))
+	p.untrained = r.isUntrainedIn(measures)
+	p.lacksSeed = r.shortfall(measures...) != ""
 	for _, scores := range bySeed {
 		if len(scores) == len(columns) {
-			p.low = min(p.low, scores.mean())
-			p.high = max(p.high, scores.mean())
+			p.low = min(p.low, stat.Mean(scores, nil))
+			p.high = max(p.high, stat.Mean(scores, nil))
 		}
 	}
 	return p
@@ -200,14 +204,14 @@ func (g *grid) scoresPanel(title string, columns []column) panel {
 // addBaselines draws the mean of each of a model's baselines over the columns, between two positions.
 func (p *panel) addBaselines(model *backbone, columns []column, from, to float64) {
 	for _, b := range model.baselines.list() {
-		var scores samples
+		var scores []float64
 		for _, col := range columns {
 			scores = append(scores, b.score(col))
 		}
 
 		s := series{name: b.name, color: baselineColor, style: level}
-		p.add(s, single(from, scores.mean()))
-		p.add(s, single(to, scores.mean()))
+		p.add(s, single(from, stat.Mean(scores, nil)))
+		p.add(s, single(to, stat.Mean(scores, nil)))
 	}
 }
 
@@ -262,6 +266,9 @@ func (g *grid) settingPanel(model *backbone, name, title string, columns []colum
 			}
 			if at.untrained {
 				s.name += " (untrained)"
+			}
+			if at.lacksSeed {
+				s.name += " (lacks a seed)"
 			}
 			s.style = level
 			p.add(s, single(-0.5, at.y))

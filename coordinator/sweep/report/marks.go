@@ -22,8 +22,21 @@ var dashes = [][]vg.Length{
 	{10, 3}, {5, 3}, {1.5, 2}, nil, {7, 2, 1.5, 2}, {3, 5}, {7, 2, 1.5, 2, 1.5, 2}, {12, 2, 4, 2},
 }
 
-// untrainedRing surrounds a point whose adapter is untrained.
-var untrainedRing = draw.GlyphStyle{Color: color.Black, Radius: vg.Points(7), Shape: draw.RingGlyph{}}
+// warnings are the outlines around a point whose score needs a qualification.
+var warnings = []struct {
+	name    string
+	applies func(point) bool
+	style   draw.GlyphStyle
+}{
+	{
+		"untrained in at least one seed", func(p point) bool { return p.untrained },
+		draw.GlyphStyle{Color: color.Black, Radius: vg.Points(7), Shape: draw.RingGlyph{}},
+	},
+	{
+		"lacks a seed", func(p point) bool { return p.lacksSeed },
+		draw.GlyphStyle{Color: color.Black, Radius: vg.Points(9), Shape: draw.SquareGlyph{}},
+	},
+}
 
 // look holds the indices of a series in glyphs and dashes, which tell it apart in gray print.
 type look struct {
@@ -106,14 +119,11 @@ func (s series) addPoints(chart *plot.Plot, index int, key *legend) error {
 		stride = 1 + len(s.points)/6
 	}
 
-	var xy, marked, untrained plotter.XYs
+	var xy, marked plotter.XYs
 	for i, p := range s.points {
 		xy = append(xy, plotter.XY{X: p.x, Y: p.y})
 		if i%stride == index%stride {
 			marked = append(marked, xy[i])
-		}
-		if p.untrained {
-			untrained = append(untrained, xy[i])
 		}
 	}
 	if err := s.addRange(chart, xy); err != nil {
@@ -134,7 +144,14 @@ func (s series) addPoints(chart *plot.Plot, index int, key *legend) error {
 		chart.Add(line)
 		key.add(s, look, line, dots)
 	}
-	chart.Add(dots, &plotter.Scatter{XYs: untrained, GlyphStyle: untrainedRing})
+	chart.Add(dots)
+	for _, w := range warnings {
+		for i, p := range s.points {
+			if w.applies(p) {
+				chart.Add(&plotter.Scatter{XYs: xy[i : i+1], GlyphStyle: w.style})
+			}
+		}
+	}
 	return nil
 }
 

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 
+	"gonum.org/v1/gonum/stat"
+
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
 )
@@ -30,11 +32,11 @@ func selected(metrics dataset.Metrics, name string) (list dataset.Metrics) {
 
 // score returns the mean of the selected metrics, or NaN if there are none.
 func score(metrics dataset.Metrics, name string) float64 {
-	var values samples
+	var values []float64
 	for _, m := range selected(metrics, name) {
 		values = append(values, m.Value)
 	}
-	return values.mean()
+	return stat.Mean(values, nil)
 }
 
 // metricName names what score returns.

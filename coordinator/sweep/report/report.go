@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/dptune/dpt/coordinator/outputs"
@@ -15,19 +16,28 @@ import (
 	"github.com/dptune/dpt/internal/owned"
 )
 
+// Reporter compares the same runs repeatedly, as a sweep does after each of them. It resamples each run
+// only once. The zero value is ready to use, and is not safe for concurrent use.
+type Reporter struct{ resampled map[scoresKey]resampled }
+
+// Write is [Reporter.Write] for a single report.
+func Write(w io.Writer, out string, dirs ...string) error {
+	return new(Reporter).Write(w, out, dirs...)
+}
+
 // Write compares the finished runs in and below dirs. It replaces the report in the directory out,
 // and prints its main tables and the path of report.html to w.
-func Write(w io.Writer, out string, dirs ...string) error {
-	found, err := collect(dirs...)
+func (rep *Reporter) Write(w io.Writer, out string, dirs ...string) error {
+	found, err := rep.collect(dirs...)
 	if err != nil {
 		return err
 	}
 	if len(found.runs) == 0 {
 		text := strings.Join(dirs, ", ") + ": no finished run with an evaluation yet, want at least one"
-		return errors.New(strings.Join(append([]string{text}, found.problems...), "; "))
+		return errors.New(strings.Join(append([]string{text}, found.problems()...), "; "))
 	}
 
-	g := newGrid(found.runs)
+	g := newGrid(found)
 	d := newDocument(found, g)
 	table, escaped, err := spreadsheet(g.records())
 	if err != nil {
@@ -71,13 +81,13 @@ type Comparison struct {
 }
 
 // Compare reads the runs in and below dir.
-func Compare(dir string) (*Comparison, error) {
-	found, err := collect(dir)
+func (rep *Reporter) Compare(dir string) (*Comparison, error) {
+	found, err := rep.collect(dir)
 	if err != nil {
 		return nil, err
 	}
 
-	d := newDocument(found, newGrid(found.runs))
+	d := newDocument(found, newGrid(found))
 	c := &Comparison{Intro: d.Intro, Notes: d.Sections[0].Notes, found: found}
 	if len(found.runs) > 0 {
 		c.Scores = d.Sections[0].Table
@@ -110,6 +120,9 @@ func newDocument(found collection, g *grid) *document {
 		Title: "Results",
 		Intro: fmt.Sprintf("%d of %d runs are finished and evaluated.", len(found.runs), found.total),
 	}
+	if slices.ContainsFunc(found.runs, (*finishedRun).isToy) {
+		d.Intro += " The embedded model and data are toys, so their scores mean nothing."
+	}
 	if g.hasVersions() {
 		d.Intro += " Runs of one task were scored on different rows or in different metrics, so they have separate " +
 			"columns and no average."
@@ -118,9 +131,10 @@ func newDocument(found collection, g *grid) *document {
 		d.Intro += " The tasks of a row differ in " + strings.Join(names, ", ") + "; report.html has the values."
 	}
 
-	table, notes := g.scoresTable(g.mainColumns())
+	columns := g.mainColumns()
+	table, notes := g.scoresTable(columns)
 	if len(found.runs) > 0 {
-		notes = append(notes, g.scoreNotes()...)
+		notes = slices.Concat(notes, g.withheldNotes(columns), g.scoreNotes())
 	}
 	scores := section{
 		Title: "Scores", Table: table, Notes: append(notes, found.notes()...), printed: true,
@@ -141,7 +155,7 @@ func newDocument(found collection, g *grid) *document {
 		})
 	}
 	d.Sections = append(d.Sections,
-		section{Title: "All runs", Table: runsTable(found.runs), Long: true},
+		section{Title: "All runs", Table: runsTable(found), Long: true},
 		section{Title: "Shared settings", Table: shared, Folded: true})
 	return d
 }
@@ -155,16 +169,21 @@ func (c collection) notes() (notes []string) {
 		}
 	}
 
-	const mostNames = 6
-	if count := len(names); count > 0 {
-		if count > mostNames {
-			names = append(names[:mostNames], "and others that report.html marks")
-		}
+	if len(names) > 0 {
 		notes = append(notes, fmt.Sprintf("%s In %s, training did not improve on the initial state or the fitted "+
 			"head, so the score is that of an untrained prompt or adapter: %s. Try more steps or other learning rates.",
-			untrainedMark, format.Count(count, "run"), strings.Join(names, ", ")))
+			untrainedMark, format.Count(len(names), "run"), someOf(names)))
 	}
-	return append(notes, c.problems...)
+	return append(notes, c.missingNotes()...)
+}
+
+// someOf lists the first names of runs.
+func someOf(names []string) string {
+	const most = 12
+	if len(names) > most {
+		return strings.Join(names[:most], ", ") + ", and others that report.html lists"
+	}
+	return strings.Join(names, ", ")
 }
 
 // write draws the figures, and writes all files of the report to dir.

@@ -60,9 +60,9 @@ func writeJobFile(t *testing.T, dir string, seed uint64, accuracy float64, chang
 func unchanged(*job.Spec) {}
 
 func markdownOf(t *testing.T, dir string) string {
-	found, err := collect(dir)
+	found, err := new(Reporter).collect(dir)
 	require.NoError(t, err)
-	return string(newDocument(found, newGrid(found.runs)).markdown())
+	return string(newDocument(found, newGrid(found)).markdown())
 }
 
 func TestOnlySeedsAreAveraged(t *testing.T) {
@@ -223,7 +223,7 @@ func TestWriteDrawsWhatTheRunsVary(t *testing.T) {
 	assert.FileExists(t, filepath.Join(dir, "figure-bottleneck-t5_small.png"))
 	assert.FileExists(t, filepath.Join(dir, "figure-rank-t5_small.svg"))
 	assert.Contains(t, string(testutil.ReadFile(t, dir, "tables.csv")), ",rte,accuracy,1,61,,61,61,52,55,100,")
-	assert.Contains(t, string(testutil.ReadFile(t, dir, "report.html")), `<td class="n"><span>62.00</span>`)
+	assert.Contains(t, string(testutil.ReadFile(t, dir, "report.html")), ` class="n"><span>62.00</span>`)
 }
 
 func TestWriteWithoutRuns(t *testing.T) {

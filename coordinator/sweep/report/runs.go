@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"path/filepath"
+	"reflect"
 	"sync"
 
 	"github.com/dptune/dpt/coordinator/outputs"
@@ -30,8 +31,14 @@ type finishedRun struct {
 	unseen    int              // unseen counts the scored examples with a label that training lacks.
 	trivial   dataset.Baseline // trivial is set if the scores were added after training.
 
-	dir     string
-	untuned *outputs.EvalLine // untuned may be nil, or come from another run.
+	dir      string
+	group    string            // See sweep.Found.Group.
+	untuned  *outputs.EvalLine // untuned may be nil, or come from another run.
+	reporter *Reporter
+}
+
+func (r *finishedRun) isToy() bool {
+	return r.Spec.Model == "" || r.Settings != nil && r.Settings.Data == ""
 }
 
 // isUntrained reports whether the chosen state precedes all updates of the method's own parameters.
@@ -52,9 +59,29 @@ func (r *finishedRun) scoredBy(s sweep.Scores) *finishedRun {
 	other.trivial = s.Trivial
 	other.estimates = nil
 	if s.Tally != nil {
-		other.estimates = sync.OnceValue(s.Tally.Estimates)
+		other.estimates = r.reporter.estimatesOf(scoresKey{r.dir, s.RowsDigest}, s.Tally)
 	}
 	return &other
+}
+
+// scoresKey identifies a run's scores on some rows.
+type scoresKey struct{ dir, rows string }
+
+// resampled is a tally with its estimates, which are computed when they are first needed.
+type resampled struct {
+	tally     dataset.Tally
+	estimates func() map[string]bootstrap.Estimate
+}
+
+// estimatesOf reuses the estimates of an earlier report only if the tally itself is unchanged.
+func (rep *Reporter) estimatesOf(key scoresKey, tally dataset.Tally) func() map[string]bootstrap.Estimate {
+	if rep.resampled == nil {
+		rep.resampled = map[scoresKey]resampled{}
+	}
+	if !reflect.DeepEqual(rep.resampled[key].tally, tally) {
+		rep.resampled[key] = resampled{tally, sync.OnceValue(tally.Estimates)}
+	}
+	return rep.resampled[key].estimates
 }
 
 // withoutRows returns a copy of the run that quotes none of the data, because a report is for sharing.
@@ -101,13 +128,12 @@ type collection struct {
 	// withUntuned holds those of the runs that have evaluated the untuned model.
 	withUntuned []*run.Run
 	// total counts all runs, including unfinished and planned ones.
-	total int
-	// problems names each run that has failed or cannot be read, with the reason.
-	problems []string
+	total   int
+	missing []missingRun
 }
 
 // collect returns the runs in and below dirs.
-func collect(dirs ...string) (collection, error) {
+func (rep *Reporter) collect(dirs ...string) (collection, error) {
 	found, err := sweep.Search(dirs...)
 	c := collection{total: len(found), files: map[string]*run.Run{}}
 	if err != nil {
@@ -115,11 +141,14 @@ func collect(dirs ...string) (collection, error) {
 	}
 	for _, f := range found {
 		if f.Run != nil {
-			f.Err = c.add(f.Dir, f.Run)
+			f.Err = c.add(f, rep)
 		}
-		if f.Err != nil {
-			c.problems = append(c.problems, fmt.Sprintf("%s is left out: %s", filepath.Base(f.Dir), f.Err))
+		if f.Err != nil || f.Run == nil || !f.Run.Finished {
+			c.missing = append(c.missing, missingRun{f})
 		}
+	}
+	for _, name := range sweep.MissingShards(found) {
+		c.missing = append(c.missing, missingRun{sweep.Found{Dir: name}})
 	}
 
 	for _, r := range c.runs {
@@ -156,13 +185,11 @@ func metricOf(f *run.Run) string {
 	return trivial.Metrics[0].Name
 }
 
-func (c *collection) add(dir string, file *run.Run) error {
+func (c *collection) add(f sweep.Found, rep *Reporter) error {
+	dir, file := f.Dir, f.Run
 	c.files[filepath.Base(dir)] = file
 	if file.UntunedEvaluation != nil {
 		c.withUntuned = append(c.withUntuned, file)
-	}
-	if file.Failure != "" {
-		c.problems = append(c.problems, fmt.Sprintf("%s failed: %s", filepath.Base(dir), file.Failure))
 	}
 	if !file.Finished {
 		return nil
@@ -172,7 +199,9 @@ func (c *collection) add(dir string, file *run.Run) error {
 		return err
 	}
 
-	r := &finishedRun{Key: filepath.Base(dir), Run: file, Evaluations: evaluations, dir: dir}
+	r := &finishedRun{
+		Key: filepath.Base(dir), Run: file, Evaluations: evaluations, dir: dir, group: f.Group, reporter: rep,
+	}
 	r.Test, err = sweep.TestScores.Read(dir, file)
 	if err != nil {
 		return err

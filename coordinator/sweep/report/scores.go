@@ -1,10 +1,12 @@
 package report
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"slices"
-	"strconv"
+
+	"gonum.org/v1/gonum/stat"
 
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
@@ -79,21 +81,20 @@ func (g *grid) choseStates(col column) bool {
 
 // scoresTable combines the paper's Tables 1 and 3, below the baselines of each model. It also returns
 // a sentence on the winner of each model and column.
-func (g *grid) scoresTable(columns []scoreColumn) (t *Table, verdicts []string) {
-	t = &Table{Head: []string{"Method", "Parameters", "Seeds"}, Texts: 1}
+func (g *grid) scoresTable(columns []scoreColumn) (t *Table, sentences []string) {
+	t = &Table{Head: []string{"Method", "Parameters", "Seeds"}, Texts: 1, HasScores: true}
 	for _, c := range columns {
 		t.Head = append(t.Head, c.title+c.remark)
 	}
 
+	verdicts := g.judgeTable(columns)
 	for _, model := range g.models {
-		var winners []*row
-		for _, c := range columns {
-			v := model.judge(c.measures...)
-			winners = append(winners, v.winner)
+		for i, c := range columns {
+			v := verdicts[contest{model, i}]
 			if v.text != "" && len(g.models) > 1 {
-				verdicts = append(verdicts, model.name+", "+c.title+": "+v.text)
+				sentences = append(sentences, model.name+", "+c.title+": "+v.text)
 			} else if v.text != "" {
-				verdicts = append(verdicts, c.title+": "+v.text)
+				sentences = append(sentences, c.title+": "+v.text)
 			}
 		}
 
@@ -106,13 +107,13 @@ func (g *grid) scoresTable(columns []scoreColumn) (t *Table, verdicts []string) 
 			section.Rows = append(section.Rows, line)
 		}
 		for _, r := range model.allRows() {
-			line := []string{r.label(), countText(r.spec().Parameters), strconv.Itoa(r.seeds())}
+			line := []string{r.label(), countText(r.spec().Parameters), r.seedsText()}
 			if r.headAlone {
 				line[1] = ""
 			}
 			for i, c := range columns {
 				text := r.text(c.measures)
-				if r == winners[i] {
+				if r == verdicts[contest{model, i}].winner {
 					text += " " + winnerMark
 				}
 				line = append(line, text)
@@ -121,7 +122,24 @@ func (g *grid) scoresTable(columns []scoreColumn) (t *Table, verdicts []string) 
 		}
 		t.Groups = append(t.Groups, section)
 	}
-	return t, verdicts
+	return t, sentences
+}
+
+// withheldNotes says why the scores of some columns have no interval.
+func (g *grid) withheldNotes(columns []scoreColumn) (notes []string) {
+	for _, c := range columns {
+		var reason string
+		for _, model := range g.models {
+			for _, r := range model.rows {
+				e, _ := r.estimate(c.measures...)
+				reason = cmp.Or(reason, e.Withheld)
+			}
+		}
+		if reason != "" {
+			notes = append(notes, c.title+": no interval, because "+reason+".")
+		}
+	}
+	return notes
 }
 
 func (b baseline) text(measures []measure) string {
@@ -131,13 +149,6 @@ func (b baseline) text(measures []measure) string {
 		return percent(mean) + fmt.Sprintf(" (sample of %d)", examples)
 	}
 	return percent(mean)
-}
-
-func (r *row) seeds() (most int) {
-	for _, c := range r.cells {
-		most = max(most, len(c.runs))
-	}
-	return most
 }
 
 // text returns the row's mean over the measures, with all that qualifies it.
@@ -150,18 +161,16 @@ func (r *row) text(measures []measure) string {
 	c := r.cells[measures[0].col]
 	scores := c.scoresIn(measures[0].name)
 	if len(measures) == 1 && len(scores) > 1 {
-		text += " ± " + percent(scores.deviation())
+		text += " ± " + percent(stat.StdDev(scores, nil))
 	}
 	if low, high := r.interval(measures...); !math.IsNaN(low) {
 		text += " " + intervalText(low, high)
 	}
-	if len(measures) == 1 && len(scores) < r.seeds() {
-		text += " (" + format.Count(len(scores), "seed") + ")"
-	}
+	text += r.shortfall(measures...)
 	if len(measures) == 1 && 0 < c.sample && c.sample < c.column.examples {
 		text += fmt.Sprintf(" (sample of %d)", c.sample)
 	}
-	if slices.ContainsFunc(measures, func(m measure) bool { return r.cells[m.col].untrained() > 0 }) {
+	if r.isUntrainedIn(measures) {
 		text += " " + untrainedMark
 	}
 	return text
@@ -183,7 +192,7 @@ func (g *grid) otherMetrics() (sections []section) {
 			table.deleteColumns(1, 3) // The main table has the parameters and the seeds.
 			sections = append(sections, section{
 				Title: "Other metrics beside " + g.prefix(split) + split.heading(col) + split.remark(col),
-				Table: table, printed: true,
+				Table: table, Notes: g.withheldNotes(columns), printed: true,
 			})
 		}
 	}
@@ -195,7 +204,8 @@ func (g *grid) scoreNotes() []string {
 	legend := "A score is the mean ± the standard deviation over seeds, and a [95% interval] over rows and seeds. " +
 		winnerMark + " marks a winner of paired comparisons; without it, the data cannot tell."
 	if slices.ContainsFunc(g.columns, g.choseStates) {
-		legend += " " + choseMark + " These rows also chose the runs' states, so their scores are optimistic."
+		legend += " " + choseMark + " These rows also chose the runs' states, so their scores are optimistic and " +
+			"name no winner. To score other rows, run dpt eval DIR --split test."
 	}
 
 	notes := []string{legend}

@@ -10,15 +10,14 @@ import (
 	"slices"
 	"strings"
 
+	"gonum.org/v1/gonum/stat"
+
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/run"
 	"github.com/dptune/dpt/coordinator/sweep"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model/adapter"
 )
-
-// samples holds one score per seed.
-type samples []float64
 
 // column identifies the rows and the metric of a score. Only scores of one column are comparable.
 type column struct {
@@ -30,6 +29,11 @@ type column struct {
 }
 
 func (c column) isTest() bool { return c.chosenOn != scoredRows{} }
+
+// validation returns the column of the rows that validated the runs, which may be c.
+func (c column) validation() column {
+	return column{scoredRows: cmp.Or(c.chosenOn, c.scoredRows), metric: c.metric, lead: c.lead}
+}
 
 // scoredRows identifies the rows on which a run was scored, however it worded them.
 type scoredRows struct {
@@ -52,6 +56,7 @@ type cell struct {
 	column   column
 	settings settings
 	runs     []*finishedRun
+	missing  int // missing counts the further seeds that have no result.
 	// headAlone is set if the scores are those of the runs' fitted heads, on sample examples unless that is 0.
 	headAlone bool
 	sample    int
@@ -79,7 +84,7 @@ func (c *cell) runsWith(metric string) []*finishedRun {
 }
 
 // scoresIn returns the scores of c, which may be nil, in a metric.
-func (c *cell) scoresIn(metric string) (s samples) {
+func (c *cell) scoresIn(metric string) (s []float64) {
 	for _, r := range c.runsWith(metric) {
 		s = append(s, score(r.Metrics, metric))
 	}
@@ -87,7 +92,7 @@ func (c *cell) scoresIn(metric string) (s samples) {
 }
 
 // scores returns the scores of c, which may be nil, in its column's leading metric.
-func (c *cell) scores() samples { return c.scoresIn(cmp.Or(c, &cell{}).column.lead) }
+func (c *cell) scores() []float64 { return c.scoresIn(cmp.Or(c, &cell{}).column.lead) }
 
 // method returns the title of the cell's method, as in "Per-layer DPT + fitted head".
 func (c *cell) method() string {
@@ -147,15 +152,19 @@ type grid struct {
 	cells   []*cell
 	columns []column
 	models  []*backbone
+	missing []missingRun
 	// test has the same models and rows, with the columns of test scores. Those never order or select rows.
 	test *grid
 }
 
-func newGrid(runs []*finishedRun) *grid {
+func newGrid(found collection) *grid {
 	g := &grid{}
 	names := fileNames{}
-	for _, r := range runs {
+	for _, r := range found.runs {
 		g.add(r, settingsOf(r, names))
+	}
+	for _, m := range found.missing {
+		g.addMissing(m, names)
 	}
 	slices.SortStableFunc(g.columns, func(a, b column) int {
 		return placeIn(dataset.PaperOrder(), g.specOf(a).Task) - placeIn(dataset.PaperOrder(), g.specOf(b).Task)
@@ -373,32 +382,8 @@ func compareRows(a, b *row) int {
 	return order
 }
 
-func (r *row) mean(col column) float64 { return r.meanIn(col.leading()) }
-
-func (r *row) meanIn(m measure) float64 { return r.cells[m.col].scoresIn(m.name).mean() }
-
-// mean is the average; NaN without samples.
-func (s samples) mean() float64 {
-	var sum float64
-	for _, v := range s {
-		sum += v
-	}
-	return sum / float64(len(s))
-}
-
-// deviation is the sample standard deviation, as in the paper's Table 3; NaN of fewer than two
-// samples.
-func (s samples) deviation() float64 {
-	if len(s) < 2 {
-		return math.NaN()
-	}
-	m := s.mean()
-	var sum float64
-	for _, v := range s {
-		sum += (v - m) * (v - m)
-	}
-	return math.Sqrt(sum / float64(len(s)-1))
-}
+// meanIn returns NaN if no run has the measure.
+func (r *row) meanIn(m measure) float64 { return stat.Mean(r.cells[m.col].scoresIn(m.name), nil) }
 
 // placeIn returns the index of name in order. Unknown names sort last.
 func placeIn(order []string, name string) int {

@@ -32,9 +32,9 @@ func changeRuns(t *testing.T, dir string, change func(sweep.Found)) {
 }
 
 func gridOf(t *testing.T, dir string) *grid {
-	found, err := collect(dir)
+	found, err := new(Reporter).collect(dir)
 	require.NoError(t, err)
-	return newGrid(found.runs)
+	return newGrid(found)
 }
 
 func figureOf(t *testing.T, g *grid, name string) figure {
@@ -71,12 +71,12 @@ func TestTestScoresStandBesideTheValidationScores(t *testing.T) {
 
 	text := markdownOf(t, dir)
 	assert.Regexp(t, `\| validation RTE.* \| test RTE`, text)
-	assert.Contains(t, text, "| DPT | 6K | 3 | 60.00 ± 0.00 | 75.00 ± 7.07 (2 seeds) |")
+	assert.Contains(t, text, "| DPT | 6K | 3 | 60.00 ± 0.00 | 75.00 ± 7.07 (2 of 3 seeds) |")
 	assert.Contains(t, text, "majority class |  |  | 52.00 | 40.00 |")
 
 	p := figureOf(t, gridOf(t, dir), "figure-test-scores").panels[0][0]
 	assert.Equal(t, "test accuracy (%)", p.y)
-	assert.Equal(t, []point{{y: 75, low: 70, high: 80}}, seriesOf(t, p, "DPT").points)
+	assert.Equal(t, []point{{y: 75, low: 70, high: 80, lacksSeed: true}}, seriesOf(t, p, "DPT").points)
 }
 
 func TestFittedHeadIsNamedAndIsABaseline(t *testing.T) {

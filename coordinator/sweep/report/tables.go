@@ -11,6 +11,8 @@ import (
 	"strconv"
 	"strings"
 
+	"gonum.org/v1/gonum/stat"
+
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/sweep"
 	"github.com/dptune/dpt/dataset"
@@ -143,10 +145,10 @@ func (g *grid) examples() string {
 	return strings.Join(list, "; ")
 }
 
-func runsTable(runs []*finishedRun) *Table {
+func runsTable(found collection) *Table {
 	t := &Table{Head: []string{"run", "metric", "score", "test score", "best step", "steps", "time"}, Texts: 2}
 	var rows [][]string
-	for _, r := range runs {
+	for _, r := range found.runs {
 		best := fmt.Sprint(r.AdapterStep)
 		if r.isUntrained() {
 			best += " " + untrainedMark
@@ -156,6 +158,9 @@ func runsTable(runs []*finishedRun) *Table {
 			r.Key, metricName(r.Metrics, r.lead), percent(score(r.Metrics, r.lead)),
 			percent(score(test.Metrics, r.lead)), best, fmt.Sprint(r.Step), fmt.Sprintf("%.1f s", r.Seconds),
 		})
+	}
+	for _, m := range found.missing {
+		rows = append(rows, []string{m.name(), m.status(), absent, absent, absent, absent, absent})
 	}
 	t.Groups = []group{{Rows: rows}}
 	return t
@@ -169,9 +174,10 @@ func (g *grid) records() [][]string {
 		"trivial_baseline", "untuned", "untuned_examples", "initial_adapter", "fitted_head", "untrained_seeds",
 		"test_seeds", "test_mean", "test_standard_deviation",
 		"rows", "interval_low", "interval_high", "winner",
-		"test_rows", "test_interval_low", "test_interval_high", "test_winner",
+		"test_rows", "test_interval_low", "test_interval_high", "test_winner", "planned_seeds",
 	}, names...)}
 
+	winners := g.mainWinners()
 	for _, model := range g.models {
 		b := model.baselines
 		for _, col := range g.columns {
@@ -185,14 +191,15 @@ func (g *grid) records() [][]string {
 					test := r.cells[testCol].scores()
 					record := []string{
 						model.name, r.label(), c.spec().Task, col.metric, strconv.Itoa(len(s)),
-						exact(s.mean()), exact(s.deviation()), exact(slices.Min(s)), exact(slices.Max(s)),
+						exact(stat.Mean(s, nil)), exact(stat.StdDev(s, nil)), exact(slices.Min(s)), exact(slices.Max(s)),
 						exact(b.trivial.score(col)), exact(b.untuned.score(col)),
 						strconv.Itoa(b.untuned.scores[col].examples),
 						exact(b.initial[r.settings["init_digest"]].score(col)),
-						exact(c.fitted().scores().mean()), strconv.Itoa(c.untrained()),
-						strconv.Itoa(len(test)), exact(test.mean()), exact(test.deviation()),
+						exact(stat.Mean(c.fitted().scores(), nil)), strconv.Itoa(c.untrained()),
+						strconv.Itoa(len(test)), exact(stat.Mean(test, nil)), exact(stat.StdDev(test, nil)),
 					}
-					record = slices.Concat(record, g.certainty(model, r, col), g.test.certainty(model, r, testCol))
+					record = slices.Concat(record, g.certainty(r, col, winners), g.test.certainty(r, testCol, winners))
+					record = append(record, strconv.Itoa(r.seeds()))
 					for _, name := range names {
 						record = append(record, c.settings[name])
 					}
@@ -204,13 +211,25 @@ func (g *grid) records() [][]string {
 	return records
 }
 
+// mainWinners returns the cells that have a star in the main table.
+func (g *grid) mainWinners() map[*cell]bool {
+	columns := g.mainColumns()
+	winners := map[*cell]bool{}
+	for c, v := range g.judgeTable(columns) {
+		if measures := columns[c.column].measures; v.winner != nil && len(measures) == 1 {
+			winners[v.winner.cells[measures[0].col]] = true
+		}
+	}
+	return winners
+}
+
 // certainty returns the number of rows, the interval and the verdict of a row's score, if it has one.
-func (g *grid) certainty(model *backbone, r *row, col column) []string {
+func (g *grid) certainty(r *row, col column, winners map[*cell]bool) []string {
 	if r.cells[col] == nil {
 		return make([]string, 4)
 	}
 	low, high := r.interval(col.leading())
-	wins := model.judge(col.leading()).winner == r
+	wins := winners[r.cells[col]]
 	return []string{strconv.Itoa(g.scoredCount(col)), exact(low), exact(high), strconv.FormatBool(wins)}
 }
 

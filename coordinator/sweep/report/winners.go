@@ -6,7 +6,8 @@ import (
 	"math"
 	"slices"
 
-	"github.com/dptune/dpt/coordinator/job"
+	"gonum.org/v1/gonum/stat"
+
 	"github.com/dptune/dpt/internal/bootstrap"
 )
 
@@ -51,11 +52,11 @@ func (r *row) interval(measures ...measure) (low, high float64) {
 
 // meanOver returns the mean of a value over measures. It is NaN if any value is.
 func meanOver(measures []measure, value func(measure) float64) float64 {
-	var values samples
+	var values []float64
 	for _, m := range measures {
 		values = append(values, value(m))
 	}
-	return values.mean()
+	return stat.Mean(values, nil)
 }
 
 // verdict is the result of comparing a model's rows.
@@ -64,28 +65,53 @@ type verdict struct {
 	text   string // text is empty if there is nothing to compare.
 }
 
-// judge compares the row that has the highest mean over the measures with each other row. It must beat
-// all of them, so more rows make a false winner no more likely, and need no correction.
-func (b *backbone) judge(measures ...measure) verdict {
+// contest is the comparison of one model's rows in the column of a table with an index.
+type contest struct {
+	model  *backbone
+	column int
+}
+
+// judgeTable decides every winner of a table. Each further contest is another chance for a false winner,
+// so they share the error rate of 5%.
+func (g *grid) judgeTable(columns []scoreColumn) map[contest]verdict {
+	ranked := map[contest][]*row{}
+	for i, c := range columns {
+		// The best of many evaluations beats the best of few even if the methods are equal.
+		if slices.ContainsFunc(c.measures, func(m measure) bool { return g.choseStates(m.col) }) {
+			continue
+		}
+		for _, model := range g.models {
+			if rows := model.rank(c.measures); len(rows) > 1 {
+				ranked[contest{model, i}] = rows
+			}
+		}
+	}
+
+	verdicts := map[contest]verdict{}
+	for c, rows := range ranked {
+		verdicts[c] = g.judge(c.model, rows, columns[c.column].measures, len(ranked))
+	}
+	return verdicts
+}
+
+// rank returns the rows that have a mean over the measures, the highest first.
+func (b *backbone) rank(measures []measure) []*row {
 	mean := func(r *row) float64 { return meanOver(measures, r.meanIn) }
 	rows := slices.DeleteFunc(slices.Clone(b.rows), func(r *row) bool { return math.IsNaN(mean(r)) })
-	if len(rows) < 2 {
-		return verdict{}
-	}
 	slices.SortStableFunc(rows, func(x, y *row) int { return cmp.Compare(mean(y), mean(x)) })
+	return rows
+}
 
+// judge compares the first of the ranked rows with each other one, in one of a table's contests. It must
+// beat all of them, so more rows make a false winner no more likely, and need no correction.
+func (g *grid) judge(model *backbone, rows []*row, measures []measure, contests int) verdict {
+	if slices.ContainsFunc(measures, func(m measure) bool { return g.lacksRuns(model, m) }) {
+		return verdict{text: "there is no winner while a compared run lacks its score."}
+	}
 	var estimates []bootstrap.Estimate
-	hasOneSeed := false
 	for _, r := range rows {
-		for _, m := range measures {
-			c := r.cells[m.col]
-			if !m.col.isTest() && c.spec().EvalSplit == job.CrossValidation {
-				return verdict{text: "the data cannot tell which is best, because cross-validation is not paired."}
-			}
-			hasOneSeed = hasOneSeed || len(c.runsWith(m.name)) == 1
-		}
 		e, ok := r.estimate(measures...)
-		if !ok {
+		if !ok || e.Withheld != "" {
 			return verdict{text: "without intervals, the data cannot tell which is best."}
 		}
 		estimates = append(estimates, e)
@@ -93,36 +119,61 @@ func (b *backbone) judge(measures ...measure) verdict {
 
 	// The closest rival is the one that the leader is least sure to beat.
 	var rival *row
-	low, high := math.Inf(1), 0.0
+	var closest bootstrap.Estimate
+	leastLead := math.Inf(1)
 	for i, r := range rows[1:] {
-		if l, h := estimates[0].Minus(estimates[i+1]).Interval(); l < low {
-			rival, low, high = r, l, h
+		difference := estimates[0].Minus(estimates[i+1])
+		if low, _ := difference.JointInterval(contests); low < leastLead {
+			rival, closest, leastLead = r, difference, low
 		}
 	}
 	leader := rows[0]
+	low, high := closest.Interval()
 	lead := fmt.Sprintf("%q leads %q by %s %s",
-		leader.label(), rival.label(), percent(mean(leader)-mean(rival)), intervalText(low, high))
+		leader.label(), rival.label(), percent(closest.Value), intervalText(low, high))
 
-	switch unbeaten := b.baselineAbove(mean(leader), measures); {
+	switch unbeaten := model.baselineAbove(leader, measures); {
 	case low <= 0:
 		return verdict{text: "the data cannot tell which is best. " + lead + "."}
-	case hasOneSeed:
+	case leastLead <= 0:
+		return verdict{text: fmt.Sprintf("%s, but among %d comparisons, that may be chance.", lead, contests)}
+	case slices.ContainsFunc(rows, func(r *row) bool { return r.seeds() == 1 }):
 		return verdict{text: lead + ", but with one seed, the data cannot tell whether others would agree."}
+	case leader.isUntrainedIn(measures):
+		return verdict{text: lead + ", but with an untrained state."}
 	case unbeaten != "":
 		return verdict{text: fmt.Sprintf("%s, but does not beat %q.", lead, unbeaten)}
 	}
 	return verdict{winner: leader, text: lead + ", and wins."}
 }
 
-// baselineAbove names a baseline that reaches a score, or returns "".
-func (b *backbone) baselineAbove(score float64, measures []measure) string {
+// isUntrainedIn reports whether an untrained state has contributed to the row's mean over the measures.
+func (r *row) isUntrainedIn(measures []measure) bool {
+	return slices.ContainsFunc(measures, func(m measure) bool { return r.cells[m.col].untrained() > 0 })
+}
+
+// baselineAbove names a baseline that reaches a row's score, or returns "". Most baselines have no test
+// score, so those are compared on the validation rows.
+func (b *backbone) baselineAbove(r *row, measures []measure) string {
+	var validated []measure
+	for _, m := range measures {
+		validated = append(validated, measure{m.col.validation(), m.name})
+	}
+	reaches := func(score func(measure) float64) bool {
+		compared := measures
+		if math.IsNaN(meanOver(measures, score)) {
+			compared = validated
+		}
+		return meanOver(compared, score) >= meanOver(compared, r.meanIn)
+	}
+
 	for _, baseline := range b.baselines.list() {
-		if meanOver(measures, baseline.scoreIn) >= score {
+		if reaches(baseline.scoreIn) {
 			return baseline.name
 		}
 	}
 	for _, head := range b.heads {
-		if meanOver(measures, head.meanIn) >= score {
+		if reaches(head.meanIn) {
 			return head.label()
 		}
 	}
