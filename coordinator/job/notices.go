@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"log/slog"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/dptune/dpt/model/adapter"
@@ -57,6 +58,7 @@ type Unwritable struct {
 	Characters string // Characters lists the most frequent ones, with spaces between them.
 	Share      string // Share is that of the checked targets, as in "38%".
 	Advice     string // Advice may be empty.
+	IsFrequent bool   // IsFrequent is set if the share is large enough to explain a low score.
 }
 
 // FindUnwritable returns the first such warning among a job's notices, or nil.
@@ -70,7 +72,12 @@ func FindUnwritable(notices []LogRecord) *Unwritable {
 		for _, attr := range n.Attrs {
 			attrs[attr[0]] = attr[1]
 		}
-		return &Unwritable{attrs["characters"], attrs["share"], strings.TrimPrefix(advice, "; ")}
+		const frequentPercent = 25
+		percent, _ := strconv.ParseFloat(strings.TrimSuffix(attrs["share"], "%"), 64)
+		return &Unwritable{
+			Characters: attrs["characters"], Share: attrs["share"], Advice: strings.TrimPrefix(advice, "; "),
+			IsFrequent: percent >= frequentPercent,
+		}
 	}
 	return nil
 }

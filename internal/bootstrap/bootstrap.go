@@ -9,8 +9,8 @@
 // The weights depend only on the number of rows, so two scores of the same rows are paired without being
 // computed together.
 //
-// The seeds are not resampled, because three of them are far too few for that. Their variance is added
-// to that of the rows, and Student's t with Satterthwaite's degrees of freedom allows for its error.
+// The seeds are not resampled, because three of them are far too few for that. Their margin is that of
+// Welch's test, and its square adds to that of the rows' margin (Banerjee).
 package bootstrap
 
 import (
@@ -140,18 +140,18 @@ func (e Estimate) JointInterval(n int) (low, high float64) {
 
 // widen adds the error of the seeds to one side of the rows' interval, and makes it one of n.
 func (e Estimate) widen(margin float64, n int) float64 {
-	rowError := margin / distuv.UnitNormal.Quantile(1-tail)
-	variance := rowError * rowError
-	var doubt float64
+	p := 1 - tail/float64(n)
+	margin *= distuv.UnitNormal.Quantile(p) / distuv.UnitNormal.Quantile(1-tail)
+
+	var variance, doubt float64
 	for _, s := range e.seeds {
 		variance += s.variance
 		doubt += s.variance * s.variance / s.freedom
 	}
-
-	p := 1 - tail/float64(n)
 	if doubt == 0 {
-		return rowError * distuv.UnitNormal.Quantile(p)
+		return margin
 	}
-	const normalFreedom = 1e4 // Beyond this, Student's t is the normal distribution to four digits.
-	return distuv.StudentsT{Sigma: math.Sqrt(variance), Nu: min(variance*variance/doubt, normalFreedom)}.Quantile(p)
+	// The rows lend the seeds no degrees of freedom, or two seeds that agree by chance would look certain.
+	ofSeeds := distuv.StudentsT{Sigma: math.Sqrt(variance), Nu: variance * variance / doubt}
+	return math.Hypot(margin, ofSeeds.Quantile(p))
 }

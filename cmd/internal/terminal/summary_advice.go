@@ -54,18 +54,17 @@ func warnOfLengthLimit(w io.Writer, a job.Analysis, examples int64, spec job.Spe
 	return 2*int64(a.AtLimit) >= examples
 }
 
-// warnOfUnwritable repeats the warning from the job's start, and reports whether it has a remedy.
+// warnOfUnwritable repeats the warning from the job's start, and reports whether it explains a low score.
 func warnOfUnwritable(w io.Writer, res *outputs.Outcome) (isCause bool) {
 	u := job.FindUnwritable(job.ParseNotices(res.Notices))
 	if u == nil {
 		return false
 	}
 	fmt.Fprintf(w, "Warning: %s\n", u)
-	if u.Advice == "" {
-		return false
+	if u.Advice != "" {
+		fmt.Fprintf(w, "No training can change that; %s.\n", u.Advice)
 	}
-	fmt.Fprintf(w, "No training can change that; %s.\n", u.Advice)
-	return true
+	return u.IsFrequent
 }
 
 // warnIfNoGain names the first baseline that the best state does not beat. If advises is set, it also

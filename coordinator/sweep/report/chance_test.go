@@ -10,6 +10,7 @@ import (
 	"gonum.org/v1/gonum/mat"
 
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/coordinator/run"
 	"github.com/dptune/dpt/coordinator/sweep"
 	"github.com/dptune/dpt/dataset"
@@ -23,7 +24,7 @@ type simulatedSweep struct {
 	tasks, seeds int
 	evaluations  [2]int  // evaluations holds each method's number of them.
 	advantage    float64 // advantage is DPT's, in about 20 points of accuracy.
-	seedNoise    float64
+	seedNoise    [2]float64
 }
 
 const simulatedRows = 100
@@ -72,7 +73,7 @@ func (s simulatedSweep) hasWinner(random *rand.Rand, a accuracies) bool {
 		for i, method := range []string{"dpt", "pt"} {
 			own := add(shared, 0.5)
 			for seed := range s.seeds {
-				limit := 0.8 + s.seedNoise*random.NormFloat64() + s.advantage*float64(1-i)
+				limit := 0.8 + s.seedNoise[i]*random.NormFloat64() + s.advantage*float64(1-i)
 				best := make([]float64, 2*simulatedRows)
 				for range s.evaluations[i] {
 					right := add(own, 0.5)
@@ -111,7 +112,9 @@ func simulatedRun(task, method string, seed, evaluations int) *finishedRun {
 	f.Spec = job.Spec{Task: task, Seed: uint64(seed), Steps: int64(evaluations), EvalEvery: 1, EvalSplit: "val"}
 	f.Spec.Method = method
 	f.Settings.Method = method
-	return &finishedRun{Run: f, Test: &sweep.Scores{RowsDigest: "test of " + task}}
+	return &finishedRun{
+		Run: f, Evaluations: make([]outputs.EvalLine, 1), Test: &sweep.Scores{RowsDigest: "test of " + task},
+	}
 }
 
 func (s simulatedSweep) winners(tables int) (n int) {
@@ -129,10 +132,11 @@ func TestEqualMethodsRarelyGetAStar(t *testing.T) {
 	testutil.Extended(t)
 	const tables = 200
 	for _, s := range []simulatedSweep{
-		{tasks: 1, seeds: 2, evaluations: [2]int{1, 1}, seedNoise: 0.3},
+		{tasks: 1, seeds: 2, evaluations: [2]int{1, 1}, seedNoise: [2]float64{0.3, 0.3}},
+		{tasks: 1, seeds: 2, evaluations: [2]int{3, 3}, seedNoise: [2]float64{0.3, 0}},
 		{tasks: 1, seeds: 10, evaluations: [2]int{10, 1}},
-		{tasks: 4, seeds: 3, evaluations: [2]int{10, 1}, seedNoise: 0.1},
-		{tasks: 4, seeds: 3, evaluations: [2]int{1, 1}, seedNoise: 0.3},
+		{tasks: 4, seeds: 3, evaluations: [2]int{10, 1}, seedNoise: [2]float64{0.1, 0.1}},
+		{tasks: 4, seeds: 3, evaluations: [2]int{1, 1}, seedNoise: [2]float64{0.3, 0.3}},
 	} {
 		winners := s.winners(tables)
 		t.Logf("%+v: %d of %d", s, winners, tables)
@@ -141,6 +145,6 @@ func TestEqualMethodsRarelyGetAStar(t *testing.T) {
 }
 
 func TestABetterMethodGetsAStar(t *testing.T) {
-	s := simulatedSweep{tasks: 1, seeds: 3, evaluations: [2]int{3, 3}, advantage: 1.2, seedNoise: 0.05}
+	s := simulatedSweep{tasks: 1, seeds: 3, evaluations: [2]int{3, 3}, advantage: 1.2}
 	assert.GreaterOrEqual(t, s.winners(20), 16)
 }
