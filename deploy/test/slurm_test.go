@@ -22,6 +22,7 @@ while [[ $1 == --* ]]; do
   [ "$1" != --export=ALL ] || exported=1
   shift
 done
+[ -z "$SLURM_CPU_BIND$SLURM_CPU_BIND_LIST" ] || exported= # The inherited CPUs are outside the allocation.
 [ -z "$exported" ] || while read -r variables; do env -u CUDA_VISIBLE_DEVICES $variables "$@"; done <<<"$TASKS"
 touch ended`,
 	"scontrol":  `echo "scontrol $*"`,
@@ -117,6 +118,17 @@ func TestSlurmGivesEachDeviceOneWorker(t *testing.T) {
 			assert.Equal(t, []string{strconv.Itoa(len(job.devices()))}, matches(`--nodes (\d+)`, output))
 		})
 	}
+}
+
+func TestSlurmJobFromAnInteractiveStep(t *testing.T) {
+	job := slurmJob{
+		variables: []string{
+			"SLURM_JOB_ID=1", "SLURM_JOB_NAME=dpt", "SLURM_JOB_NUM_NODES=1",
+			"SLURM_CPU_BIND=quiet,mask_cpu:0x1", "SLURM_CPU_BIND_LIST=0x1",
+		},
+		tasks: []string{"SLURM_PROCID=0"},
+	}
+	assert.Len(t, matches(`on (\S+):`, job.run(t)), 1)
 }
 
 func TestSlurmWorkersGetItsAddress(t *testing.T) {
