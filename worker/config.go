@@ -72,6 +72,8 @@ type Config struct {
 	// Send intercepts each message after Hello. It may modify the message, or return false to drop
 	// it.
 	Send func(m *coordpb.WorkerMessage) bool
+	// Corrupt receives the trained parameters before each model call, and may change them.
+	Corrupt func(params []float32)
 }
 
 // Credentials secures a worker's connections. A nil field means no encryption.

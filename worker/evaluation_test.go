@@ -1,6 +1,8 @@
 package worker
 
 import (
+	"cmp"
+	"fmt"
 	"slices"
 	"testing"
 
@@ -11,6 +13,7 @@ import (
 	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/modeltest"
 	"github.com/dptune/dpt/model/tiny"
 )
 
@@ -78,4 +81,69 @@ func TestFailedEvaluationNamesTheExample(t *testing.T) {
 	}}})
 	require.ErrorAs(t, err, new(*dataError))
 	assert.ErrorContains(t, err, "evaluate step 0: example bad: ")
+}
+
+// uploadCounter counts how often all weights are set.
+type uploadCounter struct {
+	*model.Backbone
+	uploads int
+}
+
+func (b *uploadCounter) SetWeights(weights []float32) {
+	b.uploads++
+	b.Backbone.SetWeights(weights)
+}
+
+// chunkOf returns a chunk of one example for the evaluation of a step.
+func chunkOf(step int64, chunk int32) []*coordpb.Evaluate {
+	example := &coordpb.Example{Source: []int32{4 + chunk, 1}, Target: []int32{4, 1}}
+	return []*coordpb.Evaluate{{Step: step, Chunk: chunk, MaxNewTokens: 1, Examples: []*coordpb.Example{example}}}
+}
+
+func TestFineTuningSetsItsWeightsOncePerEvaluation(t *testing.T) {
+	loaded, err := model.Open(modeltest.Dir(t), model.Options{Threads: 1})
+	require.NoError(t, err)
+	defer loaded.Close()
+	b := &uploadCounter{Backbone: loaded}
+	tr := newSeededTrainer(t, b, &coordpb.TrainSpec{
+		Adapter:    fmt.Appendf(nil, `{"method": "ft", "d_model": %d}`, b.Dim()),
+		Optimizer:  []byte(`{"lr": 0.01, "adam_beta1": 0.9, "adam_beta2": 0.9, "adam_epsilon": 1e-8}`),
+		TotalSteps: 2,
+	})
+
+	evaluate := func(step int64) (firstLoss float64) {
+		b.uploads = 0
+		for chunk := range int32(3) {
+			replies, err := tr.evaluate(chunkOf(step, chunk))
+			require.NoError(t, err)
+			firstLoss = cmp.Or(firstLoss, replies[0].GetEvaluation().Outputs[0].LossSum)
+		}
+		assert.Equal(t, 1, b.uploads, "step %d", step)
+		return firstLoss
+	}
+
+	before := evaluate(0)
+	inGroup(t, newNodes(t, 1), func(_ int, io stepIO) {
+		_, err := tr.handle(t.Context(), io, planOf(4), nil)
+		assert.NoError(t, err)
+	})
+	assert.Nil(t, tr.evaluations.list(tr.jobID), "the chunks have outlived a step")
+	assert.Less(t, evaluate(1), before, "the step has trained on this example")
+}
+
+func TestEvaluationOfACorruptStateIsDiscarded(t *testing.T) {
+	b, err := model.Load(tiny.Opener(""), model.Options{Threads: 1})
+	require.NoError(t, err)
+	defer b.Close()
+	tr := newSeededTrainer(t, b, &coordpb.TrainSpec{
+		Adapter:   []byte(`{"method": "dpt", "d_model": 192, "prompt_length": 4, "bottleneck": 2}`),
+		Optimizer: []byte(`{}`),
+	})
+
+	_, err = tr.evaluate(chunkOf(0, 0))
+	require.NoError(t, err)
+	tr.state.Params[0] *= 2
+	_, err = tr.evaluate(chunkOf(0, 1))
+	assert.ErrorIs(t, err, errCorruptState)
+	assert.Equal(t, []int32{0}, tr.evaluations.list(tr.jobID).Chunks)
 }

@@ -29,6 +29,14 @@ func (w *worker) mark(point string) {
 	}
 }
 
+// exposeParams lets the simulation flip a bit of the parameters.
+func (t *trainer) exposeParams() {
+	if t.corrupt != nil {
+		<-t.hashed
+		t.corrupt(t.state.Params)
+	}
+}
+
 // dialer returns Config.Dial or the default dialer.
 func (c *Config) dialer() dial.Func {
 	if c.Dial != nil {

@@ -125,21 +125,21 @@ func TestClaimsAboutSpeed(t *testing.T) {
 		cost, ns int64         // The reported values.
 		want     float64       // Tokens per hour.
 	}{
-		"honest":                    {2 * time.Hour, 100, hour * 3 / 2, 100 / 1.5},
-		"honest, with a few cached": {2 * time.Hour, 50, hour * 3 / 2, 50 / 1.5},
-		"slow":                      {2 * time.Hour, 100, 1 << 62, 50},
-		"slow, with little work":    {2 * time.Hour, 1, 1 << 62, 25},
-		"no time":                   {10 * time.Hour, 100, 0, 10},
-		"less than no time":         {10 * time.Hour, 100, -hour, 10},
-		"much work":                 {10 * time.Hour, 1 << 62, 9 * hour, 100. / 9},
-		"no work":                   {10 * time.Hour, 0, 0, 10},
-		"less than no work":         {10 * time.Hour, -5, hour, 10},
+		"honest":                   {2 * time.Hour, 100, hour * 3 / 2, 100 / 1.5},
+		"honest, with reused work": {2 * time.Hour, 50, hour * 3 / 2, 50 / 1.5},
+		"slow":                     {2 * time.Hour, 100, 1 << 62, 50},
+		"slow, with little work":   {2 * time.Hour, 1, 1 << 62, 25},
+		"no time":                  {10 * time.Hour, 100, 0, 10},
+		"less than no time":        {10 * time.Hour, 100, -hour, 10},
+		"much work":                {10 * time.Hour, 1 << 62, 9 * hour, 100. / 9},
+		"no work":                  {10 * time.Hour, 0, 0, 10},
+		"less than no work":        {10 * time.Hour, -5, hour, 10},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newFleet(t, 1)
 			sent := time.Now().Add(-c.ago)
 			w := f.sessions[0]
-			step := &stepProgress{sent: sent, plan: &job.StepPlan{Costs: []int{50, 50}}}
+			step := &stepProgress{kind: gradientStep{}, sent: sent, plan: &job.StepPlan{Costs: []int{50, 50}}}
 			r := &rankProgress{worker: w, shard: []int{0, 1}, cost: 100, computedAt: sent.Add(c.ago)}
 
 			f.leader.run.gen.measureSpeed(step, r, &coordpb.Report{GradientCost: c.cost, GradientNs: c.ns})
@@ -165,4 +165,16 @@ func TestReduceTimeoutGrowsOnlyAfterTimeouts(t *testing.T) {
 		f.leader.run.endGeneration(broken, errors.New("failure"))
 		assert.Equalf(t, before+growth, g.reduceTimeout(), "timed out %v", timedOut)
 	}
+}
+
+// A worker that is late with a repeated fit must not count as fast for the features that it has reused.
+func TestReusedFeaturesDoNotRaiseTheSpeed(t *testing.T) {
+	f := newFleet(t, 1)
+	sent := time.Now().Add(-10 * time.Hour)
+	w := f.sessions[0]
+	step := &stepProgress{kind: fitStep{}, sent: sent, plan: &job.StepPlan{Costs: []int{900, 100}}}
+	r := &rankProgress{worker: w, shard: []int{0, 1}, cost: 1000, computedAt: time.Now()}
+
+	f.leader.run.gen.measureSpeed(step, r, &coordpb.Report{GradientCost: 100, GradientNs: int64(time.Hour)})
+	assert.InEpsilon(t, 10, w.Speed*3600, 0.1, "tokens per hour")
 }
