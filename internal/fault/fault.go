@@ -34,6 +34,14 @@ type permanentError struct{ error }
 func (e permanentError) Unwrap() error   { return e.error }
 func (e permanentError) Permanent() bool { return true }
 
+// Transient marks an error as one that must not fail the job, even if it wraps a permanent one.
+func Transient(err error) error { return transientError{err} }
+
+type transientError struct{ error }
+
+func (e transientError) Unwrap() error   { return e.error }
+func (e transientError) Permanent() bool { return false }
+
 // Missing marks an error as the report of a file or directory that does not exist.
 func Missing(err error) error { return missingError{err} }
 

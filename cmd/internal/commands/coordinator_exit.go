@@ -23,9 +23,8 @@ func (o *coordinatorOptions) explain(cmd *cli.Command, err error) error {
 	case wasStopped:
 		return fmt.Errorf("stopped after committed step %d of %d; to resume, run: %s",
 			stopped.Step, stopped.Total, o.resumes)
-	case isAny(err, coordinator.ErrDiskHung, coordinator.ErrLoadHung, coordinator.ErrNoLeader,
-		coordinator.ErrOnlyThisReplica, coordinator.ErrUndelivered):
-		return &cli.FaultyError{Err: withRemedy(err)}
+	case errors.Is(err, coordinator.ErrOnlyThisReplica):
+		return fault.Transient(withRemedy(err)) // The other replicas may be training the job.
 	case isAny(err, coordinator.ErrOtherCA, coordinator.ErrNoLocks, coordinator.ErrFormat, coordinator.ErrRecovered,
 		outputs.ErrOtherOutputs):
 		return fault.Permanent(withRemedy(err))

@@ -82,7 +82,7 @@ func (o *coordinatorOptions) awaitSettings(ctx context.Context, resolve resolveF
 			return errNotStarted
 		case <-time.After(time.Second):
 			if err := watchdog.Check(cfg.WaitTimeout); err != nil {
-				return &cli.FaultyError{Err: err}
+				return err
 			}
 		}
 	}

@@ -114,10 +114,6 @@ func (o *coordinatorOptions) replication(cmd *cli.Command, cfg *coordinator.Conf
 	if own == "" {
 		return cmd.Usagef("--id %s: want one of --peers %s", o.id, strings.Join(o.peers, ","))
 	}
-	if len(config.Peers)%2 == 0 && !o.join {
-		return cmd.Usagef("--peers %s: found %d replicas, want an odd number such as 3 or 5",
-			strings.Join(o.peers, ","), len(config.Peers))
-	}
 
 	if o.raftListen == "" {
 		o.raftListen = own

@@ -396,8 +396,6 @@ func TestUsageErrors(t *testing.T) {
 		{"peer without id", "dpt-coord", []string{"--id", "a", "--peers", "127.0.0.1:1"}, 2, "want ID=HOST:PORT"},
 		{"peer twice", "dpt-coord", []string{"--id", "a", "--peers", "a=127.0.0.1:1,b=127.0.0.1:1,c=127.0.0.1:2"}, 2,
 			"b=127.0.0.1:1 repeats an ID or address"},
-		{"even number of peers", "dpt-coord", []string{"--id", "a", "--peers", "a=127.0.0.1:1,b=127.0.0.1:2"}, 2,
-			"found 2 replicas, want an odd number"},
 		{"missing data", "dpt-coord", []string{"--listen=127.0.0.1:0", "--model=embedded", "--data=nowhere"},
 			3, "nowhere"},
 		{"missing model", "dpt-coord", []string{"--listen", "127.0.0.1:0", "--model", "nowhere"}, 3,
