@@ -62,7 +62,7 @@ func (h *holdout) key(o rows.Object) inputKey {
 
 	input := make([]string, 0, 4)
 	for _, field := range h.fields {
-		input = append(input, fieldText(o, field))
+		input = append(input, fieldText(o, field, listSeparator))
 	}
 	return InputKey(strings.Join(input, " "))
 }

@@ -176,3 +176,9 @@ const HeaderLines = rows.HeaderLines
 func IsHeader(line []byte, number int, field string) bool {
 	return rows.IsHeader(line, number, field)
 }
+
+// CellsPerLine returns a delimiter that splits all lines into equally many cells, and their number, which is
+// zero if they cannot be the rows of a table.
+func CellsPerLine(lines [][]byte, dialect Dialect) (delimiter string, cells int) {
+	return rows.CellsPerLine(lines, dialect)
+}

@@ -3,6 +3,7 @@ package dataset
 import (
 	"bytes"
 	"cmp"
+	"errors"
 	"slices"
 	"strings"
 
@@ -12,7 +13,7 @@ import (
 
 // These are the values of TaskConfig.TargetList.
 const (
-	// ListSequence joins the items of a list with ", " to form one target.
+	// ListSequence joins the items of a list with TaskConfig.ListSeparator to form one target.
 	ListSequence = "sequence"
 	// ListReferences trains on the first item, and scores a prediction against the closest one.
 	ListReferences = "references"
@@ -26,9 +27,14 @@ const targetListOption setting.Name = "target_list"
 // referenceFields hold alternative references in the layouts of SQuAD, TriviaQA and GEM.
 var referenceFields = []string{"answers.text", "answer.aliases", "references"}
 
-// checkTargetList validates TargetList.
+// checkTargetList validates TargetList and ListSeparator.
 func (d TaskConfig) checkTargetList() error {
+	splitsItems := slices.ContainsFunc(d.Metrics, func(name string) bool { return strings.HasPrefix(name, "item_") })
 	switch {
+	case d.ListSeparator != "" && (d.Messages != "" || d.Rules != ""):
+		return errors.New("list_separator does not apply to conversations or to SuperGLUE's rules; omit it")
+	case d.listSeparator() != listSeparator && splitsItems:
+		return errors.New("the item metrics split a list at commas, so list_separator excludes them; choose f1 instead")
 	case d.TargetList == "":
 		return nil
 	case !slices.Contains(TargetLists, d.TargetList):
@@ -50,7 +56,7 @@ func (d TaskConfig) references(o rows.Object, split string) []string {
 	items := d.targetItems(o)
 	switch {
 	case len(items) <= 1 || d.TargetList == ListSequence:
-		return []string{strings.Join(items, listSeparator)}
+		return []string{strings.Join(items, d.listSeparator())}
 	case d.TargetList == ListReferences || slices.Contains(referenceFields, d.Answer):
 	case d.Name == Pairs && split != splitTrain: // Converted splits list their references there.
 	case d.Name == Pairs:

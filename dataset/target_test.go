@@ -90,3 +90,16 @@ func TestPairsAdapterWithFormerMetricsLoads(t *testing.T) {
 	_, _, err := DescribedTasks(metadata)
 	assert.NoError(t, err)
 }
+
+func TestListSeparatorJoinsWords(t *testing.T) {
+	const config = "name = 't'\nsource = '{words}'\nanswer = 'tags'\ntarget_list = 'sequence'\nlist_separator = ' '\n"
+	task := newTask(t, config)
+	fsys := fstest.MapFS{"train.jsonl": {Data: []byte(`{"words": ["see", "you", ","], "tags": ["V", "N", "P"]}`)}}
+	e := must(Load(fsys, task, "train", "")).Eval[0]
+	assert.Equal(t, "see you ,", e.Source)
+	assert.Equal(t, "V N P", e.Target)
+	assert.Equal(t, []string{"exact_match", "f1"}, task.Metrics(), "a sentence is no set")
+
+	_, err := ParseTaskConfig([]byte(config + "metrics = ['item_f1']"))
+	assert.ErrorContains(t, err, "list_separator excludes them")
+}

@@ -8,6 +8,14 @@ import (
 // A job that continues an adapter must give it the inputs that it knows, although the job's columns may
 // have other names or another order. The arguments below are source templates.
 
+// SameFields reports whether two templates read the same columns, in any order.
+func SameFields(a, b string) bool {
+	p, _ := parsePattern(a) // An invalid template has no fields.
+	q, _ := parsePattern(b)
+	isNew := func(name string) bool { return !isOneOf(name, q.fields()) }
+	return len(p.fields()) == len(q.fields()) && !slices.ContainsFunc(p.fields(), isNew)
+}
+
 // PrefixOver returns the text that trained has before source, if that is all that tells them apart.
 func PrefixOver(trained, source string) (prefix string, ok bool) {
 	lead, ok := strings.CutSuffix(withFieldsOf(trained, source).String(), source)

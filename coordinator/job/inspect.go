@@ -70,10 +70,11 @@ type SavedTask struct {
 	Template string
 	BuiltIn  bool
 	Name     string `json:",omitempty"`
-	// Source, Answer and TargetList are those of a task that is not built in and has no conversations.
-	Source     string `json:",omitempty"`
-	Answer     string `json:",omitempty"`
-	TargetList string `json:",omitempty"`
+	// Source to ListSeparator are those of a task that is not built in and has no conversations.
+	Source        string `json:",omitempty"`
+	Answer        string `json:",omitempty"`
+	TargetList    string `json:",omitempty"`
+	ListSeparator string `json:",omitempty"`
 	// MaxSourceLength and MaxTargetLength are zero if the adapter does not record them.
 	MaxSourceLength int `json:",omitempty"`
 	MaxTargetLength int `json:",omitempty"`
@@ -84,6 +85,25 @@ type SavedTask struct {
 	Labels string
 	// Classes holds the labels themselves, unless the task is built in.
 	Classes []dataset.Label `json:",omitempty"`
+}
+
+// Is reports whether a config defines the same task, which then takes over the input format. That needs the
+// same name, or else the same columns, and a common label unless the answers are free text.
+func (t *SavedTask) Is(config dataset.TaskConfig) bool {
+	switch {
+	case t == nil:
+		return false
+	case t.Name == config.Name && t.Name != dataset.Custom:
+		return true
+	case t.Source == "": // It is built in, or has conversations.
+		return !t.BuiltIn && config.Messages != ""
+	}
+
+	isKnown := func(label dataset.Label) bool {
+		return slices.ContainsFunc(t.Classes, func(class dataset.Label) bool { return class.Data == label.Data })
+	}
+	hasLabels := len(t.Classes)+len(config.Labels) == 0 || slices.ContainsFunc(config.Labels, isKnown)
+	return hasLabels && dataset.SameName(t.Answer, config.Answer) && dataset.SameFields(t.Source, config.Source)
 }
 
 // HasLabelsOf reports whether both tasks have the same labels in the same order, or none.
@@ -196,6 +216,7 @@ func savedTask(task dataset.Task, template dataset.Template, metadata map[string
 	saved.Source = cmp.Or(config.Templates[template].Source, config.Source)
 	saved.Answer = config.Answer
 	saved.TargetList = config.TargetList
+	saved.ListSeparator = config.ListSeparator
 	saved.Classes = slices.Clone(config.Labels)
 	for i, target := range task.Labels(template) {
 		saved.Classes[i].Target = target

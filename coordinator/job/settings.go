@@ -88,7 +88,7 @@ type Settings struct {
 	AutoMetric bool `json:",omitempty"`
 	// EvalUntuned also evaluates the model without an adapter, as a baseline.
 	EvalUntuned bool `json:",omitempty"`
-	// ContinuesModel is set if the job has the task and the input format of its fine-tuned or merged model.
+	// ContinuesModel is set if the settings have the task and the input format of their fine-tuned or merged model.
 	// That baseline then has the same format.
 	ContinuesModel bool `json:",omitempty"`
 	// SkipUntuned leaves that baseline to another run of a sweep. The other evaluations are scheduled as

@@ -21,7 +21,10 @@ type DataError = job.DataError
 // must not change meanwhile. It is not safe for concurrent use.
 type InferredTasks map[string]ColumnTask
 
-func (l Loader) inferTask(ctx context.Context, request Request, measureLanguage bool) (*ColumnTask, error) {
+// inferTask completes the task of the request's columns. trained may be nil.
+func (l Loader) inferTask(
+	ctx context.Context, request Request, trained *job.SavedTask, measureLanguage bool,
+) (*ColumnTask, error) {
 	if request.Task != "" || request.TaskConfigs != nil {
 		return nil, errors.New("the request has both columns and a task; set the columns in the task config")
 	}
@@ -39,6 +42,7 @@ func (l Loader) inferTask(ctx context.Context, request Request, measureLanguage 
 		MeasureLanguage: measureLanguage,
 	}
 
+	inheritLists(&query.Config, trained, query.Classify)
 	if run := l.continued(dataset.Custom); run != nil && len(run.TaskConfigs) == 1 && query.Config.SplitColumn == "" {
 		query.Config.SplitColumn = run.TaskConfigs[0].SplitColumn // A file that has appeared since is no rival.
 	}

@@ -100,6 +100,9 @@ func TestEncoderOnlyFitsHeadForManySmallClasses(t *testing.T) {
 
 func TestInputPrefix(t *testing.T) {
 	const snapshot = "cache/models--intfloat--e5-base-v2/snapshots/0123456789012345678901234567890123456789"
+	trained := func(source, label string) *job.SavedTask {
+		return &job.SavedTask{Name: dataset.Custom, Source: source, Answer: "label", Classes: []dataset.Label{{Data: label}}}
+	}
 	for name, c := range map[string]struct {
 		model   string
 		initial *job.SavedTask
@@ -111,10 +114,12 @@ func TestInputPrefix(t *testing.T) {
 		"a cached snapshot":   {model: snapshot, want: "query: {text}"},
 		"another encoder":     {model: "sentence-transformers/all-MiniLM-L6-v2", want: "{text}"},
 		"an instruction E5":   {model: "intfloat/multilingual-e5-large-instruct", want: "{text}"},
-		"an adapter with it":  {model: "copy", initial: &job.SavedTask{Source: "query: {text}"}, want: "query: {text}"},
+		"an adapter with it":  {model: "copy", initial: trained("query: {text}", "a"), want: "query: {text}"},
 		"a chosen prefix":     {prefix: new("{a}: "), want: "{{a}}: {text}"},
 		"an empty prefix":     {prefix: new(""), want: "{text}"},
-		"an adapter without":  {initial: &job.SavedTask{}, want: "{text}"},
+		"an adapter without":  {initial: trained("{text}", "a"), want: "{text}"},
+		"other labels":        {model: "copy", initial: trained("topic: {text}", "z"), want: "{text}"},
+		"other columns":       {initial: trained("topic: {body}", "a"), want: "query: {text}"},
 	} {
 		request := resolver.Request{Model: c.model, Columns: &resolver.Columns{Text: []string{"text"}, Label: "label"}}
 		request.SourcePrefix = c.prefix

@@ -9,8 +9,8 @@ import (
 	"github.com/dptune/dpt/model/adapter"
 )
 
-// The functions in this file return the values that a job inherits from its initial adapter. A job
-// without one inherits only the input format of a fine-tuned or merged model.
+// The functions in this file return the values that a job inherits from its initial adapter. The input format
+// is among them only if job.SavedTask.Is the job's task.
 
 func (r *resolver) initialPath() candidate[string] {
 	if r.initial == nil {
@@ -60,22 +60,25 @@ func (r *resolver) trainedBy() string {
 	return "the model's training"
 }
 
-// inheritedTemplate applies if all of the job's tasks have the adapter's template, and both the job
-// and the adapter use built-in tasks or both use custom ones.
+// hasTrainedTask reports whether the job inherits an input format.
+func (r *resolver) hasTrainedTask() bool { return r.trained.Is(r.tasks[0].Config()) }
+
+// inheritedTemplate applies if all of the job's tasks have the adapter's template. A name such as "t5" means
+// the same for all built-in tasks, so it also applies between those.
 func (r *resolver) inheritedTemplate() candidate[string] {
 	if r.trained == nil {
 		return candidate[string]{}
 	}
 	trained := r.trained
 	hasTemplate := job.AllHaveTemplate(r.tasks, dataset.Template(trained.Template))
-	applies := trained.BuiltIn == r.tasks[0].Embedded() && hasTemplate
+	applies := hasTemplate && (r.hasTrainedTask() || trained.BuiltIn && r.tasks[0].Embedded())
 	return when(applies, because(trained.Template, r.trainedBy()))
 }
 
 // inheritedWording returns the adapter's source prefix. It gives a task that columns define the rest of
 // the adapter's source too. A task config has its own, and gets the prefix if that was all that it lacked.
 func (r *resolver) inheritedWording() candidate[string] {
-	if r.trained == nil || r.trained.Source == "" || r.hasConversations() {
+	if !r.hasTrainedTask() || r.trained.Source == "" || r.hasConversations() {
 		return candidate[string]{}
 	}
 
@@ -90,28 +93,26 @@ func (r *resolver) inheritedWording() candidate[string] {
 	return because(prefix, r.trainedBy())
 }
 
-// inheritedLengths applies if the job has the adapter's built-in task, or if both have tasks of the user.
-// The length of the targets also needs the same column of answers, because it would truncate others.
 func (r *resolver) inheritedLengths() (source, target candidate[int]) {
-	if r.trained == nil {
+	if !r.hasTrainedTask() {
 		return source, target
 	}
-
-	trained, task := r.trained, r.tasks[0]
-	isSame := trained.Name == task.Name() || !trained.BuiltIn && !task.Embedded()
-	hasAnswers := trained.Answer == task.Config().Answer || trained.Source == "" && trained.Name == task.Name()
-	source = when(isSame && trained.MaxSourceLength > 0, because(trained.MaxSourceLength, r.trainedBy()))
-	target = when(isSame && hasAnswers && trained.MaxTargetLength > 0,
-		because(trained.MaxTargetLength, r.trainedBy()))
-	return source, target
+	trained := r.trained
+	return when(trained.MaxSourceLength > 0, because(trained.MaxSourceLength, r.trainedBy())),
+		when(trained.MaxTargetLength > 0, because(trained.MaxTargetLength, r.trainedBy()))
 }
 
-// inheritTargetList returns columns that read a list as the initial adapter read that same column.
-func inheritTargetList(columns Columns, initial *job.SavedAdapter) *Columns {
-	if initial != nil && initial.Task != nil && columns.Target == initial.Task.Answer {
-		columns.TargetList = cmp.Or(columns.TargetList, initial.Task.TargetList)
+// inheritLists makes the task of some columns read lists as the trained one does. That precedes inferring the
+// task, so it is not known yet whether their labels differ.
+func inheritLists(config *dataset.TaskConfig, trained *job.SavedTask, classifies bool) {
+	assumed := *config
+	if trained != nil && classifies {
+		assumed.Labels = trained.Classes
 	}
-	return &columns
+	if trained.Is(assumed) {
+		config.TargetList = cmp.Or(config.TargetList, trained.TargetList)
+		config.ListSeparator = trained.ListSeparator
+	}
 }
 
 // inheritedHead returns the adapter's kind of head, if the job's task allows it.
@@ -157,7 +158,7 @@ func (r *resolver) scoresInitial() bool {
 // new rows rarely have every class, and the adapter would otherwise lose its head and those classes.
 // The same holds if only one side names its numbers, unless the user has just chosen those names.
 func inheritLabels(config *dataset.TaskConfig, trained *job.SavedTask, choseNames bool) (inherited bool) {
-	if trained == nil || config.LabelVectors {
+	if !trained.Is(*config) || config.LabelVectors {
 		return false
 	}
 

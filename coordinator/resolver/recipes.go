@@ -433,7 +433,7 @@ var e5Names = regexp.MustCompile(`^intfloat/(multilingual-)?e5-(small|base|large
 
 // defaultSourcePrefix returns the text before each input of a task that the columns define.
 func (r *resolver) defaultSourcePrefix() candidate[string] {
-	if r.columnTask == nil || r.hasConversations() || r.initial != nil && r.initial.Task != nil {
+	if r.columnTask == nil || r.hasConversations() || r.hasTrainedTask() {
 		return candidate[string]{}
 	}
 	return when(e5Names.MatchString(hub.NameOf(r.Model)), because("query: ", "E5 was trained with it"))

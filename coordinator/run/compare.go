@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/hub"
 	"github.com/dptune/dpt/model/prompt"
@@ -146,6 +147,10 @@ func (r *Run) keepTasks(s *job.Settings, inferred bool) {
 			s.TaskConfigs[i] = recorded
 		case s.Format != job.CurrentFormat:
 			s.TaskConfigs[i].Metrics = recorded.Metrics
+			prefix, _ := dataset.PrefixOver(recorded.Source, s.TaskConfigs[i].Source)
+			if _, chose := r.Choices["source-prefix"]; !chose && (s.ContinuesModel || s.Init != "") {
+				s.TaskConfigs[i] = s.TaskConfigs[i].WithPrefix(prefix) // A new job may not inherit it.
+			}
 		}
 	}
 }

@@ -34,6 +34,7 @@ func TestInputSettingsTravelWithTheAdapter(t *testing.T) {
 		`{"q": "d", "c": "e", "a": "f", "n": 1, "items": []}`+"\n")
 	cmdtest.WriteFile(t, ".", "t.toml", "name = 't'\nsource = 'Is {q} on?'\nanswer = 'n'\n"+
 		"labels = [{data = 0, target = 'no'}, {data = 1, target = 'yes'}]\n[templates.short]\nsource = '{q}?'")
+	cmdtest.WriteFile(t, ".", "words.toml", "name = 'w'\nsource = '{items}'\nanswer = 'a'\nlist_separator = ' '")
 
 	for _, c := range []struct{ name, first, again, source string }{
 		{"prefix", text + " --source-prefix find:", text, "find:which lamp"},
@@ -44,6 +45,7 @@ func TestInputSettingsTravelWithTheAdapter(t *testing.T) {
 		{"target list", list + " --target-list sequence", list, "which lamp"},
 		{"template", config + " --template short", config, "which lamp?"},
 		{"prefix of a task config", config + " --source-prefix find:", config, "find:Is which lamp on?"},
+		{"list separator", "--task words.toml", "--data train.jsonl --text-column items --target-column a", "x y"},
 		{"wording of a task config", config, labels, "Is which lamp on?"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -66,20 +68,9 @@ func TestInputSettingsTravelWithTheAdapter(t *testing.T) {
 			assert.InEpsilon(t, want, losses(second)[0].Loss, 1e-6, "--init")
 
 			if c.name != "target list" { // Without its flag, the list is refused.
-				third := t.TempDir()
-				train("--method lora "+c.again, "--out", third, "--model", merged)
-				assert.InEpsilon(t, want, losses(third)[0].Loss, 1e-5, "train --model")
 				args := append(strings.Fields("eval --split val "+c.again), "--model", merged)
 				out := cmdtest.MustRun(t, nil, args...)
 				assert.InEpsilon(t, want, cmdtest.JSONLines[line](t, out)[0].Loss, 1e-5, "eval with those flags")
-			}
-
-			if c.again == labels { // A new head must not put a question before the model's own format.
-				headed := t.TempDir()
-				train("--method lora --head linear "+c.again, "--out", headed, "--model", merged)
-				r, err := run.Open(headed)
-				require.NoError(t, err)
-				assert.InEpsilon(t, want, r.UntunedEvaluation.Loss, 1e-5, "the untuned model")
 			}
 
 			users := [][]string{{first}, {exported}, {"--model", merged}}
@@ -110,6 +101,40 @@ func TestInputSettingsTravelWithTheAdapter(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestOnlyTheSameTaskInheritsAFormat(t *testing.T) {
+	t.Chdir(t.TempDir())
+	cmdtest.WriteFile(t, ".", "rows.csv", "body,title,question,reply\nlamp,on,is the lamp in the hall on,no\n")
+	cmdtest.WriteFile(t, ".", "formatted.csv", "body,title\ntitle: lamp,on\n")
+	const titles, questions = " --text-column body --target-column title", " --text-column question --target-column reply"
+	cmdtest.MustRun(t, nil, append(strings.Fields("train --data rows.csv --method lora --steps 1 --batch-size 1 "+
+		"--threads 1 --max-source-length 9 --out first"+titles), "--model", cmdtest.ModelDir,
+		"--source-prefix", "title: ")...)
+	cmdtest.MustRun(t, nil, strings.Fields("export first --format merged --out merged")...)
+
+	for args, want := range map[string]string{
+		"rows.csv --init first" + titles:                       "source  title: lamp\n",
+		"rows.csv --init first" + questions:                    `--source-prefix: missing, want "title: " if`,
+		"rows.csv --init first --source-prefix=" + questions:   "source  is the lamp in the hall on\n",
+		"formatted.csv --init first" + titles:                  "most inputs already start with the inherited prefix",
+		"formatted.csv --init first --source-prefix=" + titles: "source  title: lamp\n",
+		"rows.csv --model merged" + titles:                     "source  lamp\n",
+		"rows.csv --model merged" + questions:                  "source  is the lamp in the hall on\n",
+	} {
+		_, out, log := cmdtest.RunExact(t, nil, strings.Fields("data preview --data "+args)...)
+		assert.Contains(t, out+log, want, args)
+		if strings.HasSuffix(args, questions) {
+			assert.NotContains(t, out, "truncated", args)
+		}
+	}
+
+	code, _, log := cmdtest.RunExact(t, nil, strings.Fields("eval first --data formatted.csv")...)
+	assert.Zero(t, code)
+	assert.Contains(t, log, "reads it twice")
+	code, _, log = cmdtest.RunExact(t, nil, strings.Fields("eval --model merged --data formatted.csv"+titles)...)
+	assert.NotZero(t, code)
+	assert.Contains(t, log, "most inputs already start with the inherited prefix")
 }
 
 func TestExportsOfADecoderCarryItsWording(t *testing.T) {
@@ -154,29 +179,32 @@ func TestExportsOfADecoderCarryItsWording(t *testing.T) {
 	assert.Contains(t, cmdtest.MustRun(t, nil, strings.Fields("predict plain --model one-merged --task t.toml "+
 		"--show-source --q y")...), `"source":"y"`)
 
-	// A run that has begun without the model's prefix stays the same job.
-	cmdtest.WriteFile(t, ".", "val.csv", "q,a\nh,i\n")
-	const begun = "train --model one-merged --task t.toml --method lora --steps 1 --batch-size 1 --threads 1 " +
-		"--eval-every -1 --max-target-length 2 --out begun"
-	cmdtest.MustRun(t, nil, strings.Fields(begun+" --source-prefix=")...)
-	cmdtest.MustRun(t, nil, strings.Fields(begun)...)
+	code, _, log = cmdtest.RunExact(t, nil, "predict", "--model", "one-merged", "--q", `say "it": y`)
+	assert.NotZero(t, code)
+	assert.Contains(t, log, "already starts with the prefix")
+	code, _, log = cmdtest.RunExact(t, nil, "predict", "one", "--q", `say "it": y`)
+	assert.Zero(t, code)
+	assert.Contains(t, log, "reads it twice")
 
-	// So does a sweep of an earlier release, whose runs had no prefix without choosing that.
-	const sweep = "sweep --model one-merged --task t.toml --methods lora --seeds 1 --steps 1 --batch-size 1 " +
-		"--threads 1 --max-target-length 2 --out swept"
-	cmdtest.MustRun(t, nil, strings.Fields(sweep+" --source-prefix=")...)
-	stored, _ := filepath.Glob("swept/runs/*/job.json")
-	require.Len(t, stored, 1)
-	earlier, err := run.Open(filepath.Dir(stored[0]))
+	// A new job does not get the model's prefix, but a run of an earlier release keeps it.
+	const again = "train --model one-merged --task t.toml --method lora --steps 1 --batch-size 1 --threads 1 " +
+		"--eval-every -1 --max-target-length 2 --out "
+	code, _, log = cmdtest.RunExact(t, nil, strings.Fields(again+"new")...)
+	require.Zero(t, code, log)
+	assert.Contains(t, log, "which a new job does not inherit")
+	fresh, err := run.Open("new")
 	require.NoError(t, err)
-	earlier.Settings.Format = 10
+	assert.Equal(t, "{q}", fresh.Settings.TaskConfigs[0].Source)
+
+	cmdtest.MustRun(t, nil, append(strings.Fields(again+"begun"), "--source-prefix", `say "it": `)...)
+	earlier, err := run.Open("begun")
+	require.NoError(t, err)
+	earlier.Settings.Format, earlier.Settings.ContinuesModel = 11, true
 	delete(earlier.Choices, "source-prefix")
 	encoded, err := json.Marshal(earlier)
 	require.NoError(t, err)
-	cmdtest.WriteFile(t, ".", stored[0], string(encoded))
-	cmdtest.MustRun(t, nil, strings.Fields(sweep)...)
-	repeated, _ := filepath.Glob("swept/runs/*/job.json")
-	assert.Equal(t, stored, repeated)
+	cmdtest.WriteFile(t, "begun", "job.json", string(encoded))
+	cmdtest.MustRun(t, nil, strings.Fields(again+"begun")...)
 
 	// A merged model is not the base model of the adapters beside it.
 	require.NoError(t, os.CopyFS("served/a", os.DirFS("one-merged")))
@@ -234,6 +262,34 @@ func TestLayoutOfTrainingIsNotForcedOnOtherFiles(t *testing.T) {
 				continue
 			}
 			assert.Contains(t, stdout+stderr, c.want, "%s on %q", args, c.text)
+		}
+	}
+}
+
+func TestPredictReadsNoTableAsLinesSilently(t *testing.T) {
+	t.Chdir(t.TempDir())
+	for _, c := range []struct {
+		columns           []string
+		text, flags, want string
+	}{
+		{[]string{"label", "text"}, "late\tthe bus\n", "", "new.txt may be a table of 2 columns"},
+		{[]string{"label", "text"}, "late,\"a, b\"\nearly,c\n", "", "new.txt may be a table of 2 columns"},
+		{nil, "verse\tmood\nthe bus\tlate\n", "", "new.txt may be a table of 2 columns"},
+		{nil, "late;a\nearly;b\n", "", "the file may be a table of several columns"},
+		{nil, "a\nlate\tb\n", "", "a line with a tab is read as one text"},
+		{[]string{"label", "text"}, "late\tthe bus\n", "--columns label,text", `"source":"the bus"`},
+		{[]string{"label", "text"}, "late\tthe bus\n", "--format text", `"source":"late\tthe bus"`},
+		{[]string{"label", "text"}, "yes, sir\nno\n", "", `"source":"yes, sir"`},
+		{[]string{"label", "text"}, `{"text": "a", "id": 1}` + "\n", "", `"source":"a"`},
+	} {
+		path := writeNotesAdapter(t, dataset.Dialect{Columns: c.columns})
+		cmdtest.WriteFile(t, ".", "new.txt", c.text)
+		_, stdout, stderr := cmdtest.Run(t, nil, strings.Fields("predict "+path+" new.txt --show-source "+c.flags)...)
+		assert.Contains(t, stdout+stderr, c.want, c.text)
+		if c.want[0] == '"' {
+			assert.NotContains(t, stderr, "table", c.text)
+		} else if strings.HasPrefix(c.want, "new.txt") {
+			assert.Empty(t, stdout, c.text)
 		}
 	}
 }

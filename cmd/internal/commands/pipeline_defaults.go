@@ -65,10 +65,10 @@ func (f *pipelineFlags) resolve(
 	request.MaxSourceLength = f.maxSource
 	request.MaxTargetLength = f.maxTarget
 	loader := resolver.Loader{
-		Logger:     logger,
-		OnlyReads:  true,
-		HasAdapter: f.adapter != "",
-		WarnUnused: func(_, _ string) {}, // Inference may use what training does not.
+		Logger:      logger,
+		OnlyReads:   true,
+		ScoresModel: f.adapter == "",
+		WarnUnused:  func(_, _ string) {}, // Inference may use what training does not.
 		FindData: func(ctx context.Context, data string, tasks []string) (string, error) {
 			return flags.FindData(ctx, data, tasks, logger, stderr)
 		},

@@ -25,6 +25,7 @@ type predictOptions struct {
 	search       generationFlags
 	columns      columnFlags
 	isRecorded   bool               // isRecorded is set if the task is one that the adapter records.
+	isModelsTask bool               // isModelsTask is set if only --model has brought the task.
 	itsRun       *run.Run           // itsRun is nil unless the adapter is in a run's directory.
 	fields       map[string]*string // values of the per-field flags
 }
@@ -91,9 +92,11 @@ func predictCommand() *cli.Command {
 		if err := f.check(ctx, cmd, runArgs, std.Err); err != nil {
 			return err
 		}
+		hasRun := f.adapter != ""
 		if err := f.takeModelAsRun(ctx, cmd, std.Err); err != nil {
 			return err
 		}
+		f.isModelsTask = !hasRun && f.adapter != ""
 		schema, err := f.loadSchema(ctx, cmd, std.Err)
 		if err != nil {
 			return err
@@ -156,6 +159,11 @@ func (f *predictOptions) run(ctx context.Context, cmd *cli.Command, schema *pipe
 	}
 
 	kind := f.inputKind(row, schema, reading.Dialect, std.In)
+	if kind == lineStream && f.data != "" && f.format == "" {
+		if err := checkNoTable(f.data, schema.Task, reading.Dialect, cli.DefaultLog().Logger(std.Err)); err != nil {
+			return err
+		}
+	}
 	for _, name := range f.columns.reading.Changed(cmd) {
 		if !kind.uses(name) {
 			return cmd.Usagef("--%s has no effect on this input; omit it, or pass a data file or --format csv", name)
@@ -186,6 +194,8 @@ func (f *predictOptions) run(ctx context.Context, cmd *cli.Command, schema *pipe
 		stderr:     std.Err,
 		reading:    reading,
 		named:      cmd.Changed("columns"),
+
+		isModelsTask: f.isModelsTask,
 	}
 
 	if cmd.Changed("top-k") && search.TopK == nil {

@@ -12,7 +12,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/model/pipeline"
 )
 
@@ -28,6 +30,26 @@ type predictor struct {
 	stderr     io.Writer
 	reading    dataset.TaskConfig // reading is the task's config with the flags' reading options.
 	named      bool               // named is set if --columns names the columns.
+
+	isModelsTask   bool // isModelsTask is set if only --model has brought the task.
+	warnedOfPrefix bool
+	warnedOfTab    bool
+}
+
+// Predict is like that of the pipeline, but notices inputs that already have the task's prefix. A script that
+// names only a model cannot know that dpt adds one, so there it is an error.
+func (p *predictor) Predict(ctx context.Context, inputs ...*pipeline.Input) ([]pipeline.Prediction, error) {
+	prefix := p.Schema().Task.Prefix(p.Schema().Template)
+	repeats := func(input *pipeline.Input) bool { return prefix.IsRepeatedIn(input.Source) }
+	if !p.warnedOfPrefix && slices.ContainsFunc(inputs, repeats) {
+		if p.isModelsTask {
+			return nil, fault.Permanent(fmt.Errorf(`an input already starts with the prefix %q of the model's task; `+
+				`remove it, or pass --source-prefix "" to send each input as it is`, prefix))
+		}
+		p.warnedOfPrefix = true
+		cli.DefaultLog().Logger(p.stderr).Warn(dataset.RepeatedPrefix, "prefix", string(prefix))
+	}
+	return p.Pipeline.Predict(ctx, inputs...)
 }
 
 // shownLabels is the default number of labels on a terminal.
@@ -145,6 +167,11 @@ func (p *predictor) parseLine(line []byte, number int) (*pipeline.Input, error) 
 			strings.Join(fields, ", "))
 	}
 
+	if p.format == "" && !p.warnedOfTab && strings.Contains(text, "\t") {
+		p.warnedOfTab = true
+		cli.DefaultLog().Logger(p.stderr).Warn("a line with a tab is read as one text; for a table, pass --format tsv, "+
+			"or else --format text", "line", number)
+	}
 	return p.rowInput(map[string]string{fields[0]: string(line)})
 }
 

@@ -3,20 +3,16 @@ package commands
 import (
 	"cmp"
 	"context"
-	"io/fs"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/resolver"
-	"github.com/dptune/dpt/coordinator/run"
 	"github.com/dptune/dpt/coordinator/sweep"
 	"github.com/dptune/dpt/dataset"
 )
@@ -90,12 +86,12 @@ func (f *sweeper) resolveRuns(ctx context.Context) ([]*sweep.Trial, error) {
 
 	var runs []*sweep.Trial
 	f.inferred = resolver.InferredTasks{}
-	earlier := sync.OnceValue(func() []*run.Run { return earlierRuns(f.out) })
+
 	cells := map[string]*sweep.Trial{} // Resolving may read all of the data, and does not depend on the seed.
 	for _, point := range sweep.Points(append(sweep.Preset(f.preset, user), user...)) {
 		cell := point.Without("seed")
 		if cells[cell.String()] == nil {
-			cells[cell.String()], err = f.resolveCell(ctx, cell, earlier)
+			cells[cell.String()], err = f.resolveCell(ctx, cell)
 			if err != nil {
 				return nil, err
 			}
@@ -120,46 +116,14 @@ func (f *sweeper) resolveRuns(ctx context.Context) ([]*sweep.Trial, error) {
 	return f.planner().KeepRecordedSettings(runs)
 }
 
-// earlierRuns returns the runs that an earlier release has trained in a sweep's directory or its shards.
-func earlierRuns(out string) (runs []*run.Run) {
-	for _, pattern := range []string{sweep.RunsDir + "/*", "*/" + sweep.RunsDir + "/*"} {
-		names, _ := fs.Glob(os.DirFS(out), pattern) // The planner reports errors.
-		for _, name := range names {
-			dir := filepath.Join(out, name)
-			r, _ := run.Open(dir)
-			if r != nil && r.Settings != nil && r.Settings.Format < job.CurrentFormat && r.HasSteps(dir) {
-				runs = append(runs, r)
-			}
-		}
-	}
-	return runs
-}
-
-// continuedBy returns the settings of a run that has the point's files and chose no prefix, or nil. The
-// sweep must keep that run's inputs, even if a new job would inherit the model's prefix.
-func continuedBy(point sweep.Point, runs func() []*run.Run) *job.Settings {
-	if point["task"] == "" || point["init"] != "" {
-		return nil
-	}
-	for _, r := range runs() {
-		if _, hasPrefix := r.Choices["source-prefix"]; !hasPrefix && r.HasPaths(run.Choices(point)) {
-			return r.Settings
-		}
-	}
-	return nil
-}
-
-// resolveCell resolves the runs that differ only in their seed. earlier calls earlierRuns.
-func (f *sweeper) resolveCell(
-	ctx context.Context, point sweep.Point, earlier func() []*run.Run,
-) (*sweep.Trial, error) {
+// resolveCell resolves the runs that differ only in their seed.
+func (f *sweeper) resolveCell(ctx context.Context, point sweep.Point) (*sweep.Trial, error) {
 	for {
 		cmd, jobFlags := f.newJobCommand()
 		if err := cmd.Parse(point.Args()); err != nil {
 			return nil, err
 		}
 		jobFlags.Inferred = f.inferred
-		jobFlags.Continued = func(string) *job.Settings { return continuedBy(point, earlier) }
 		resolved, err := jobFlags.Resolve(ctx, f.jobLogger, f.stderr)
 		if err != nil {
 			return nil, err

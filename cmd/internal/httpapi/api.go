@@ -211,7 +211,7 @@ func (s *Server) respond(
 ) error {
 	queries := make([]serving.Query, len(list))
 	for i, q := range list {
-		queries[i] = q.Query(served.Adapter)
+		queries[i] = served.query(q, s.Logger)
 	}
 
 	replies, err := s.Batcher.Infer(r.Context(), queries...)
@@ -303,7 +303,7 @@ func (s *Server) score(w http.ResponseWriter, r *http.Request) error {
 	queries := make([]serving.Query, len(list))
 	for i, q := range list {
 		q.Generate()
-		queries[i] = q.Query(served.Adapter)
+		queries[i] = served.query(q, s.Logger)
 		queries[i].MaxNew = 0
 		queries[i].Targets = targets
 	}

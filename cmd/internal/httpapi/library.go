@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
@@ -26,6 +27,18 @@ type Adapter struct {
 	Loaded    time.Time
 	schemas   []*pipeline.Schema
 	tokenizer tokenizer.Tokenizer
+
+	warnedOfPrefix sync.Once
+}
+
+// query returns the query of an input. It warns once of a client that formats its inputs as the task does again.
+func (a *Adapter) query(in *pipeline.Input, logger *slog.Logger) serving.Query {
+	for _, schema := range a.schemas {
+		if prefix := schema.Task.Prefix(schema.Template); prefix.IsRepeatedIn(in.Source) {
+			a.warnedOfPrefix.Do(func() { logger.Warn(dataset.RepeatedPrefix, "adapter", a.Name, "prefix", string(prefix)) })
+		}
+	}
+	return in.Query(a.Adapter)
 }
 
 // Schema returns the schema of the named task, or of the first task if the name is empty.

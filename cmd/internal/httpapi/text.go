@@ -100,7 +100,7 @@ func (s *Server) run(ctx context.Context, t *textRequest, emit func(i int, token
 	sent := make([]string, len(t.inputs))
 
 	for i, in := range t.inputs {
-		queries[i] = in.Query(t.adapter.Adapter)
+		queries[i] = t.adapter.query(in, s.Logger)
 		if len(t.stops) > 0 {
 			queries[i].Stop = func(output []int32) bool {
 				_, stopped := decode(output)

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -192,4 +193,27 @@ func IsHeader(line []byte, number int, field string) bool {
 	const longestName = 3 // words
 	isSentence := func(cell string) bool { return len(strings.Fields(cell)) > longestName }
 	return h.named > 0 && (!mayBeProse || !slices.ContainsFunc(h.cells, isSentence))
+}
+
+// CellsPerLine returns a delimiter that splits all lines into equally many cells, and their number, which is
+// zero if they cannot be the rows of a table. It skips empty lines and JSON values.
+func CellsPerLine(lines [][]byte, d Dialect) (delimiter string, cells int) {
+	lines = slices.DeleteFunc(slices.Clone(lines), func(line []byte) bool { return isSpace(line) || json.Valid(line) })
+	if len(lines) == 0 {
+		return "", 0
+	}
+
+	for _, comma := range []string{cmp.Or(d.Delimiter, "\t"), "\t", ";", "|", ","} {
+		count := func(line []byte) int {
+			if cells := (Options{Dialect: d}).split(line, comma); cells != nil {
+				return len(cells)
+			}
+			return bytes.Count(line, []byte(comma)) + 1 // Its quotes are literal.
+		}
+		n := count(lines[0])
+		if n > 1 && !slices.ContainsFunc(lines, func(line []byte) bool { return count(line) != n }) {
+			return comma, n
+		}
+	}
+	return "", 0
 }
