@@ -5,6 +5,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/internal/fsm"
+	"github.com/dptune/dpt/coordinator/outputs"
 )
 
 // MaxEvents is the number of its latest events that a job keeps.
@@ -13,7 +14,7 @@ const MaxEvents = fsm.MaxEvents
 // History holds what a job's updates have reported, in bounded memory.
 type History struct {
 	Job         *coordpb.Job
-	Steps       []*coordpb.JobStep // Steps is thinned evenly as the job proceeds.
+	Steps       []*coordpb.JobStep // Steps is thinned as the job proceeds.
 	Evaluations []*coordpb.JobEvaluation
 	Events      []*coordpb.ClusterEvent
 }
@@ -27,11 +28,8 @@ func (h *History) Add(u *coordpb.JobUpdate) {
 		h.Job = u.Job
 	}
 
-	if len(h.Steps) > 2*defaultPoints { // Keep one step per interval.
-		interval := h.Job.GetStep()/defaultPoints + 1
-		h.Steps = slices.CompactFunc(slices.Clone(h.Steps), func(a, b *coordpb.JobStep) bool {
-			return a.Step/interval == b.Step/interval
-		})
+	if len(h.Steps) > 2*defaultPoints {
+		h.Steps = outputs.Thin(h.Steps, defaultPoints)
 	}
 	h.Steps = append(h.Steps, u.Steps...)
 	h.Evaluations = MergeEvaluations(h.Evaluations, u)

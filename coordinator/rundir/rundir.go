@@ -21,6 +21,7 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/endpoints"
 	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/coordinator/run"
 	"github.com/dptune/dpt/coordinator/sweep"
 	"github.com/dptune/dpt/internal/format"
 )
@@ -120,7 +121,7 @@ func (r Reader) Read(ctx context.Context) (*Status, error) {
 		return nil, fmt.Errorf("%s: %w", r.Dir, ErrNoRuns)
 	}
 	if !s.Live && isRunning(r.Dir) {
-		s.Stale = "no connection to the coordinator; " + describeAge(r.Dir)
+		s.Stale = explainSilence(r.Dir)
 	}
 	return s, nil
 }
@@ -195,6 +196,15 @@ func explainStop(dir string) string {
 	return "no coordinator is running; rerun the training command to resume"
 }
 
+// explainSilence says why the status of a running coordinator's job comes from its files.
+func explainSilence(dir string) string {
+	text := "no connection to the coordinator; "
+	if file, _ := run.Open(dir); file != nil && len(file.Replicas) > 1 {
+		text += "no leader answers, and the job waits until a majority of its replicas is up; "
+	}
+	return text + describeAge(dir)
+}
+
 // describeAge says when the files of a run, several runs or a sweep last changed.
 func describeAge(dir string) string {
 	var newest time.Time
@@ -235,7 +245,7 @@ func (r Reader) readRun(ctx context.Context, dir, name string) (*Status, error) 
 			s.Summary = explainStop(dir) + "\n" + describeAge(dir)
 		}
 		if j.Status == coordpb.StatusRunning {
-			s.Stale = "no connection to the coordinator; " + describeAge(dir)
+			s.Stale = explainSilence(dir)
 		}
 		return s, nil
 	}

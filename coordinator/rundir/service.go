@@ -119,12 +119,11 @@ func (f *fileService) steps(
 		return new(coordpb.StepList), nil // The run has not started.
 	}
 
-	lines, err := outputs.Steps(dir, after, through, points)
+	steps, err := outputs.Overview(dir, after, through, points)
 	if err != nil {
 		return nil, status.Error(codes.Internal, err.Error())
 	}
 
-	steps := outputs.StepProtos(lines)
 	if len(steps) > 0 {
 		after = steps[len(steps)-1].Step
 	}

@@ -172,7 +172,7 @@ func TestPageShowsBaselines(t *testing.T) {
 		streams: []stream{{updates: []*coordpb.JobUpdate{{Job: job}}}},
 	}))
 	assert.Contains(t, page, "majority class: accuracy 50.0; untuned model: accuracy 75.0", "the page lacks")
-	assert.Contains(t, page, `<div class="unbeaten"><dt>Best accuracy`)
+	assert.Contains(t, page, `<div class="result unbeaten"><dt>Best accuracy`)
 	assert.Contains(t, page, "does not beat the untuned model (75")
 }
 
@@ -181,18 +181,18 @@ func TestScoreIsComparedWithTheStrongerBaseline(t *testing.T) {
 	for spec, want := range map[string]struct {
 		name      string
 		baselines []baseline
-		beaten    bool
+		verdict   string
 	}{
 		`{"metric_for_best":"first","max_eval_samples":500}`: {
-			"f1", []baseline{copied("f1", 86), {"untuned model, on a sample", "f1", 55}}, false,
+			"f1", []baseline{copied("f1", 86), {"untuned model, on a sample", "f1", 55}}, "unbeaten",
 		},
-		`{"metric_for_best":"em"}`: {"em", []baseline{{"untuned model", "em", 9}, copied("em", 0)}, true},
+		`{"metric_for_best":"em"}`: {"em", []baseline{{"untuned model", "em", 9}, copied("em", 0)}, "unclear"},
 		`{"metric_for_best":"mean"}`: {
 			"mean of metrics", []baseline{copied("mean of metrics", 43), {"untuned model", "mean of metrics", 32}},
-			true,
+			"unbeaten", // As in the job's summary and a sweep's table, the first metric is compared.
 		},
 		`{"metric_for_best":"loss"}`: {
-			"token probability", []baseline{copied("f1", 86), {"untuned model", "f1", 55}}, false,
+			"token probability", []baseline{copied("f1", 86), {"untuned model", "f1", 55}}, "unbeaten",
 		},
 	} {
 		var v view
@@ -203,8 +203,33 @@ func TestScoreIsComparedWithTheStrongerBaseline(t *testing.T) {
 
 		assert.Equal(t, want.name, v.ScoreName(), spec)
 		assert.Equal(t, want.baselines, v.baselines(), spec)
-		assert.Equal(t, want.beaten, v.Unbeaten() == nil, spec)
+		assert.Equal(t, want.verdict, v.Results()[0].Verdict, spec)
 	}
+}
+
+func TestAScoreIsGreenOnlyIfItsIntervalClearsTheBaseline(t *testing.T) {
+	for low, want := range map[string]string{"24.5": "not clearly above", "55.0": "beats"} {
+		job := &coordpb.Job{
+			Id: "1", Status: "running", Majority: []byte(`{"accuracy":50}`),
+			Best: &coordpb.JobEvaluation{
+				Step: 1, Split: "val", Examples: 8, Metrics: []byte(`{"accuracy":62.5}`),
+				Report: []byte(`{"intervals":{"accuracy":[` + low + `,91.5]}}`),
+			},
+		}
+		_, page := get(t, serve(t, &service{streams: []stream{{updates: []*coordpb.JobUpdate{{Job: job}}}}}))
+		assert.Contains(t, page, "95% interval "+low+" to 91.5")
+		assert.Contains(t, page, "on 8 rows of val")
+		assert.Contains(t, page, want+" the majority class (50.00)")
+		assert.Equal(t, want == "beats", strings.Contains(page, "result good"))
+	}
+}
+
+func TestADiscardedStepLeavesTheTiles(t *testing.T) {
+	var v view
+	v.add(&coordpb.JobUpdate{Job: &coordpb.Job{Id: "1", Step: 20, Computed: stepsOf(33)[0]}, Steps: stepsOf(20)})
+	assert.EqualValues(t, 33, v.Last.Step)
+	v.add(&coordpb.JobUpdate{Job: &coordpb.Job{Id: "1", Step: 20}})
+	assert.EqualValues(t, 20, v.Last.Step)
 }
 
 // messages yields the server-sent events from url.

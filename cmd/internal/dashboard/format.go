@@ -18,7 +18,7 @@ import (
 // parts lists the templates that are updated live. Each replaces the element with the same ID.
 var parts = []string{
 	"head", "summary", "figures", "grids", "workers", "replicas", "jobs", "settings", "evaluations", "events",
-	"report", "timeline",
+	"report", "timeline", "elsewhere",
 }
 
 var functions = template.FuncMap{
@@ -27,6 +27,7 @@ var functions = template.FuncMap{
 	"bytes":     format.Bytes,
 	"seconds":   func(s float64) string { return duration(time.Duration(s * float64(time.Second))) },
 	"count":     format.Count[int],
+	"rows":      func(n int64) string { return format.Count(n, "row") },
 	"event":     jobview.Event,
 	"clock":     func(ns int64) string { return time.Unix(0, ns).Format(time.Stamp + " MST") },
 	"instant":   func(ns int64) string { return time.Unix(0, ns).UTC().Format(time.RFC3339) },

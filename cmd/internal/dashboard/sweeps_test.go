@@ -68,7 +68,8 @@ func TestSweepOpensWithItsReport(t *testing.T) {
 	_, html := get(t, serveSweep(t, "."))
 	beforeJob, _, _ := strings.Cut(html, `<div id="head">`)
 	assert.Contains(t, text(beforeJob), "2 of 3 runs are finished")
-	assert.Contains(t, text(beforeJob), "majority class 20.00 Untuned model 41.00 DPT 0 2 35.00 ± 7.07")
+	assert.Contains(t, text(beforeJob),
+		"majority class 20.00 Untuned model 41.00 DPT 0 2 of 3 35.00 ± 7.07 (2 of 3 seeds)")
 	assert.Contains(t, beforeJob, `href="?job=seed2"`)
 	assert.Contains(t, beforeJob, `src="figures/scores.svg?`)
 }
@@ -97,7 +98,7 @@ func TestSweepInASubdirectoryKeepsItsBaselineAndTable(t *testing.T) {
 	addr := serveSweep(t, "..")
 	_, html := get(t, addr+"/?job=sw/runs/seed2")
 	assert.Contains(t, text(html), "does not beat the untuned model (41")
-	assert.Contains(t, text(html), "DPT 0 2 35.00 ± 7.07")
+	assert.Contains(t, text(html), "DPT 0 2 of 3 35.00 ± 7.07 (2 of 3 seeds)")
 	assert.Contains(t, html, `src="figures/scores.svg?sweep=sw&`)
 
 	r, _ := get(t, addr+"/figures/scores.svg?sweep=sw")

@@ -48,12 +48,14 @@ type view struct {
 	Other       *coordpb.Job         // Other is the job that With names.
 	Replicas    *coordpb.ReplicaList // Replicas is nil without replication.
 
-	isUnknown  bool           // isUnknown is set if the directory has no run with the selected name.
-	inDir      bool           // inDir is set if the page follows a directory.
-	name       string         // See Dashboard.Name.
-	now        time.Time      // now is the end of the timeline.
-	spec       job.Spec       // spec is the decoded Job.Spec.
-	list       *rundir.Status // list is nil unless the page shows a directory.
+	isUnknown  bool               // isUnknown is set if the directory has no run with the selected name.
+	inDir      bool               // inDir is set if the page follows a directory.
+	name       string             // See Dashboard.Name.
+	now        time.Time          // now is the end of the timeline.
+	spec       job.Spec           // spec is the decoded Job.Spec.
+	list       *rundir.Status     // list is nil unless the page shows a directory.
+	committed  *coordpb.JobStep   // committed is the last step that no failure can discard.
+	resampled  *dataset.Intervals // See intervals.
 	otherSteps []*coordpb.JobStep
 	otherSent  bool
 	sweeps     *sweeps
@@ -80,7 +82,8 @@ func (d *Dashboard) newView(r *http.Request) *view {
 func (v *view) add(u *coordpb.JobUpdate) {
 	if u.Job != nil {
 		if u.Job.Id != v.Job.GetId() {
-			v.Last = nil
+			v.committed = nil
+			v.resampled = nil
 			v.Evaluations = nil
 			v.Events = nil
 		}
@@ -95,9 +98,9 @@ func (v *view) add(u *coordpb.JobUpdate) {
 	}
 
 	if n := len(u.Steps); n > 0 {
-		v.Last = u.Steps[n-1]
+		v.committed = u.Steps[n-1]
 	}
-	v.Last = cmp.Or(v.Job.GetComputed(), v.Last)
+	v.Last = cmp.Or(v.Job.GetComputed(), v.committed)
 	v.Evaluations = rundir.MergeEvaluations(v.Evaluations, u)
 	if u.Cluster != nil {
 		v.Cluster = u.Cluster
@@ -136,15 +139,20 @@ func (v *view) Connection() string {
 		return "not found"
 	case v.StatusOf(v.Job) == outputs.Stopped:
 		return outputs.Stopped
-	case v.Outage != "", v.Running() && v.inDir && v.Cluster == nil:
+	case v.Outage != "", v.isSilent():
 		return "reconnecting…"
 	}
 	return "live"
 }
 
+// isSilent reports whether only the job's files say that it is running.
+func (v *view) isSilent() bool {
+	return v.inDir && v.Cluster == nil && v.Job.GetStatus() == coordpb.StatusRunning
+}
+
 // StatusOf returns the status of a job, unless that may have changed during an outage.
 func (v *view) StatusOf(j *coordpb.Job) string {
-	if v.Outage != "" && !j.HasEnded() {
+	if v.Outage != "" && !j.HasEnded() || j == v.Job && v.isSilent() {
 		return "unknown"
 	}
 	return j.GetStatus()
@@ -168,66 +176,6 @@ func (v *view) marks() (list []chartMark) {
 func parseSpec(data []byte) (spec job.Spec) {
 	_ = json.Unmarshal(data, &spec)
 	return spec
-}
-
-// ScoreName names the metric that the job's scores measure.
-func (v *view) ScoreName() string {
-	metrics := v.Job.GetBest().GetMetrics()
-	if len(v.Evaluations) > 0 {
-		metrics = v.Evaluations[0].Metrics
-	}
-	score, _ := v.spec.ScoreOf(parseScores(metrics).Metrics)
-	return score.Name
-}
-
-// scoreName is ScoreName for a job that has its evaluations.
-func scoreName(j *coordpb.Job) string {
-	return (&view{Job: j, Evaluations: j.Evaluations, spec: parseSpec(j.Spec)}).ScoreName()
-}
-
-// parseScores decodes the metrics of an evaluation or a baseline. They are empty if there are none.
-func parseScores(data []byte) (scores dataset.Baseline) {
-	_ = json.Unmarshal(data, &scores)
-	return scores
-}
-
-// baselines returns the baselines in the measure of the job's scores, the strongest first. They
-// record no loss, so a job that selects by it is compared in its first metric.
-func (v *view) baselines() (list []baseline) {
-	spec := v.comparedSpec()
-	trivial := parseScores(v.Job.GetMajority())
-	untuned := parseScores(v.WithBaselines().GetUntuned())
-	untuned.Name = jobview.BaselineName(v.Job, jobview.Untuned)
-	evaluated := &coordpb.Job{Spec: v.Job.GetSpec(), Evaluations: v.Evaluations} // A stream sends them apart.
-	initial := parseScores(jobview.InitialEvaluation(evaluated).GetMetrics())
-	initial.Name = jobview.Initial
-	for _, b := range []dataset.Baseline{initial, untuned, trivial} {
-		if score, ok := spec.ScoreOf(b.Metrics); ok {
-			list = append(list, baseline{Name: b.Name, Metric: score.Name, Value: score.Value})
-		}
-	}
-
-	slices.SortStableFunc(list, func(a, b baseline) int { return cmp.Compare(b.Value, a.Value) })
-	return list
-}
-
-// comparedSpec returns the spec whose score compares the job with its baselines.
-func (v *view) comparedSpec() job.Spec {
-	spec := v.spec
-	if spec.MetricForBest == job.MetricLoss {
-		spec.MetricForBest = job.MetricFirst
-	}
-	return spec
-}
-
-// Unbeaten returns the strongest baseline if the best state does not beat it, and otherwise nil.
-func (v *view) Unbeaten() *baseline {
-	best, ok := v.comparedSpec().ScoreOf(parseScores(v.Job.GetBest().GetMetrics()).Metrics)
-	baselines := v.baselines()
-	if !ok || len(baselines) == 0 || best.Value > baselines[0].Value {
-		return nil
-	}
-	return &baselines[0]
 }
 
 // addOther reads the run to compare with.
@@ -378,7 +326,7 @@ func (v *view) About() string {
 // Status returns the job's current activity as one word.
 func (v *view) Status() string {
 	switch {
-	case v.Outage != "":
+	case v.Outage != "", v.isSilent():
 		return v.StatusOf(v.Job)
 	case v.Job == nil:
 		return coordpb.StatusPending

@@ -420,8 +420,9 @@ async function lost() {
   timer = setTimeout(listen, 2000);
   const ended = state() === 'ended'; // A coordinator exits with its job.
   live(false, ended ? 'ended' : 'reconnecting…');
-  const pills = document.querySelectorAll(':is(#head, #jobs, #workers) .pill:not(.finished, .failed)');
+  const pills = document.querySelectorAll(':is(#head, #jobs, #workers, #replicas) .pill:not(.finished, .failed)');
   for (const pill of pills) Object.assign(pill, { className: 'pill', textContent: 'unknown' });
+  $('left')?.remove();
 
   const request = { method: 'HEAD', cache: 'no-store', signal: AbortSignal.timeout(1000) };
   const response = await fetch('static/dashboard.css', request).catch(() => null);
