@@ -38,7 +38,7 @@ func Resamples(units int) iter.Seq2[[]float64, float64] {
 	return func(yield func([]float64, float64) bool) {
 		random := rand.New(rand.NewPCG(1, uint64(units)))
 		weights := make([]float64, units)
-		for i := range resamples {
+		for _, i := range random.Perm(resamples) {
 			for unit := range weights {
 				weights[unit] = random.ExpFloat64()
 			}
@@ -67,8 +67,22 @@ type Estimate struct {
 // seedError is the variance of a mean over seeds, which is estimated with some degrees of freedom.
 type seedError struct{ variance, freedom float64 }
 
-// Mean returns the mean of a fixed, non-empty list of scores, such as those of several tasks.
+// Mean returns the mean of a fixed, non-empty list of scores on different rows, such as those of several
+// tasks. Two tasks of one size have the same weights, so their errors could cancel. Each score therefore
+// starts at another resample.
 func Mean(list ...Estimate) Estimate {
+	list = slices.Clone(list)
+	for i, e := range list {
+		if start := i % resamples; e.Withheld == "" {
+			list[i].Low = slices.Concat(e.Low[start:], e.Low[:start])
+			list[i].High = slices.Concat(e.High[start:], e.High[:start])
+		}
+	}
+	return pairedMean(list)
+}
+
+// pairedMean returns the mean of the scores in each resample.
+func pairedMean(list []Estimate) Estimate {
 	n := float64(len(list))
 	mean := Estimate{Low: make([]float64, resamples), High: make([]float64, resamples)}
 	for _, e := range list {
@@ -89,7 +103,7 @@ func Mean(list ...Estimate) Estimate {
 // OverSeeds returns the expected score of a method, given that of each seed on the same rows. With one
 // seed, the interval covers only the rows.
 func OverSeeds(list ...Estimate) Estimate {
-	mean := Mean(list...)
+	mean := pairedMean(list)
 	var values []float64
 	for _, e := range list {
 		values = append(values, e.Value)

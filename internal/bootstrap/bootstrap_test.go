@@ -71,6 +71,16 @@ func TestFewDifferingRowsProveNothing(t *testing.T) {
 	}
 }
 
+// Files are often sorted by label, so two tasks may fail on opposite rows.
+func TestErrorsOfTwoTasksDoNotCancel(t *testing.T) {
+	s := newScorer(100)
+	opposite := rightOf(50, 100)
+	slices.Reverse(opposite)
+	low, high := Mean(s.accuracy(rightOf(50, 100)), s.accuracy(opposite)).Interval()
+	assert.InDelta(t, 42.9, low, 1, "the interval of 100 in 200")
+	assert.InDelta(t, 57.1, high, 1)
+}
+
 func TestAWithheldIntervalSpreads(t *testing.T) {
 	known := newScorer(8).accuracy(rightOf(5, 8))
 	difference := known.Minus(OverSeeds(known, Estimate{Value: 37.5, Withheld: "why"}))
