@@ -173,6 +173,7 @@ func TestGPUSelfTestDetectsFaults(t *testing.T) {
 		{f32, "shared_keys_f32", "SharedAttentionBackward"},
 		{f32, "merge_attention", "MergeAttention"},
 		{f32, "argmax", "Argmax"},
+		{f32, "choose", "Choose"},
 		{f32, "matmul_f32_spans", "LinearWeightGradients"},
 		{f32, "products", "AddToSum"},
 		{f32, "sum_fixed", "AddToSum"},

@@ -11,6 +11,7 @@
 //	kernels.h                  the table and its arguments: all that Go sees
 //	kernels_impl.h             vectors, exp and log, and the rules that keep results bitwise identical
 //	rows_impl.h                norms, activations, cross-entropy and other row-wise ops
+//	choose_impl.h              sampling, and the best candidates for the next token
 //	matmul_impl.h              the microkernel, and gemm for attention and weight gradients
 //	amx_impl.h                 the same on AMX's tiles
 //	native_impl.h              the matmul of linear layers, with packed weights

@@ -27,8 +27,8 @@
 // # Errors
 //
 // A shape mismatch is a programming error and panics. Device errors are returned at the next
-// synchronization, by Download or Argmax. Methods that can fail because of user input, such as
-// weights that do not fit in memory, return an error.
+// synchronization, by Download, Argmax or Choose. Methods that can fail because of user input, such
+// as weights that do not fit in memory, return an error.
 //
 // The ops between a device error and its report do not run, and tensors allocated meanwhile may have
 // no memory. The caller must discard all of their results.
@@ -332,6 +332,9 @@ type Engine interface {
 	// Argmax waits for logits [n,v] and writes the column of each row's first maximum to dst [n];
 	// -1 for a row that holds a NaN.
 	Argmax(dst []int32, logits Tensor) error
+	// Choose waits for logits [n,v], which are Wide, and writes the candidates that each of rows [n]
+	// asks for to dst, row after row. It overwrites the logits.
+	Choose(dst []Candidate, logits Tensor, rows []Choice) error
 }
 
 // QueryGroup returns the number of query heads per key head in attention. It panics unless the

@@ -104,7 +104,7 @@ func (m *network) PlanSequence(c int, q nn.Query) nn.SequencePlan {
 	targetsPerStep := min(len(q.Targets), nn.ScoredTokens)
 	score := step(tokensPerStep, targetsPerStep)
 
-	// Decoding keeps all logits, and Reorder copies the rows of one layer.
+	// Decoding keeps all logits, and reordering the beams copies the rows of one layer.
 	decode := q.Beams() * (step(1, 0) + m.CacheElems(0, context+q.MaxNew)/m.cfg.Layers)
 	return nn.SequencePlan{KVRows: q.Beams() * (context + q.MaxNew), StepElems: max(prefill, score, decode)}
 }
@@ -219,27 +219,10 @@ func (c *cache) hidden(b *batch) engine.Tensor {
 	return c.finalNorm(x, nn.AppendRows(nil, engine.Span{Len: len(b.ids)})).Y
 }
 
-func (c *cache) Reorder(q *nn.Sequence, parents []int) {
-	filled := func(beam int) engine.Span {
-		rows := past(q, beam)
-		rows.Len++ // Next has added the current position.
-		return rows
-	}
+func (c *cache) Layers() []engine.Tensor { return c.kv }
 
-	var copies rowCopy
-	for beam, parent := range parents {
-		if beam != parent {
-			copies.add(nn.AppendRows(nil, filled(parent)), nn.AppendRows(nil, filled(beam)))
-		}
-	}
-
-	if copies.from == nil {
-		return
-	}
-
-	for i := range c.kv {
-		c.Poll()
-		c.Tmp.Reset()
-		c.copyRows(c.kv[i], copies)
-	}
+func (c *cache) BeamRows(q *nn.Sequence, beam int) engine.Span {
+	rows := past(q, beam)
+	rows.Len++
+	return rows
 }

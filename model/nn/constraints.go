@@ -2,7 +2,6 @@ package nn
 
 import (
 	"cmp"
-	"math"
 	"slices"
 
 	"github.com/dptune/dpt/internal/setting"
@@ -42,7 +41,7 @@ func (c Constraints) Check() error {
 		return nil
 	}
 
-	if penalty := valueOr(c.RepetitionPenalty, 1); !finite(penalty) || penalty <= 0 {
+	if penalty := c.penalty(); !finite(penalty) || penalty <= 0 {
 		return setting.Errorf("%s is %v, want more than 0", setting.Name("repetition_penalty"), penalty)
 	}
 	return cmp.Or(
@@ -65,7 +64,7 @@ func (c Constraints) Or(defaults Constraints) Constraints {
 
 // active reports whether the constraints can change a score.
 func (c Constraints) active() bool {
-	return c.minOutput(0) > 0 || valueOr(c.NoRepeatNGramSize, 0) > 0 || valueOr(c.RepetitionPenalty, 1) != 1
+	return c.minOutput(0) > 0 || valueOr(c.NoRepeatNGramSize, 0) > 0 || c.penalty() != 1
 }
 
 // minOutput returns the least number of output tokens after a context of the given length.
@@ -73,36 +72,45 @@ func (c Constraints) minOutput(context int) int {
 	return valueOr(c.MinNewTokens, valueOr(c.MinLength, 0)-context)
 }
 
-// constrain changes the scores [vocabulary] of the token that follows the context and the output.
-func (c Constraints) constrain(scores []float64, context, output, eos []int32) {
+// affected returns the tokens that may not follow the context and the output, and the other tokens whose
+// scores are penalized.
+func (c Constraints) affected(context, output, eos []int32) (forbidden, penalized []int32) {
 	if !c.active() {
-		return
+		return nil, nil
 	}
 	input := slices.Concat(context, output)
-	forbidden := math.Inf(-1)
-
-	if penalty := valueOr(c.RepetitionPenalty, 1); penalty != 1 {
-		for _, id := range slices.Compact(slices.Sorted(slices.Values(input))) {
-			if scores[id] < 0 {
-				scores[id] *= penalty
-			} else {
-				scores[id] /= penalty
-			}
-		}
-	}
 
 	if n := valueOr(c.NoRepeatNGramSize, 0); n > 0 && n <= len(input) {
 		ending := input[len(input)-(n-1):]
 		for last := n - 1; last < len(input); last++ {
 			if slices.Equal(input[last-(n-1):last], ending) {
-				scores[input[last]] = forbidden
+				forbidden = append(forbidden, input[last])
 			}
 		}
 	}
-
 	if len(output) < c.minOutput(len(context)) {
-		for _, id := range eos {
-			scores[id] = forbidden
-		}
+		forbidden = append(forbidden, eos...)
 	}
+	slices.Sort(forbidden)
+	forbidden = slices.Compact(forbidden)
+
+	if c.penalty() != 1 {
+		slices.Sort(input)
+		penalized = slices.DeleteFunc(slices.Compact(input), func(id int32) bool {
+			_, isForbidden := slices.BinarySearch(forbidden, id)
+			return isForbidden
+		})
+	}
+	return forbidden, penalized
+}
+
+func (c Constraints) penalty() float64 { return valueOr(c.RepetitionPenalty, 1) }
+
+// penalize applies the repetition penalty to a score. The conversion keeps the compiler from fusing the
+// product with a later sum, which it does only on some CPUs.
+func (c Constraints) penalize(score float64) float64 {
+	if score < 0 {
+		return float64(score * c.penalty())
+	}
+	return score / c.penalty()
 }

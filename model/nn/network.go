@@ -80,8 +80,11 @@ type Cache interface {
 	// Next returns the final hidden state for the next token of each beam of each sequence. It may
 	// reorder the batch, and the rows follow the new order.
 	Next(batch []*Sequence) engine.Tensor
-	// Reorder makes each beam i of a sequence continue from beam parents[i].
-	Reorder(q *Sequence, parents []int)
+	// Layers returns the Narrow keys and values of each layer.
+	Layers() []engine.Tensor
+	// BeamRows returns the rows of Layers that belong to one beam alone. The last one is that of
+	// Sequence.Position.
+	BeamRows(q *Sequence, beam int) engine.Span
 }
 
 // Prompt holds the soft prompts of a call and their gradient accumulators.

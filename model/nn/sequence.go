@@ -1,7 +1,6 @@
 package nn
 
 import (
-	"math/rand/v2"
 	"slices"
 
 	"github.com/dptune/dpt/model/adapter"
@@ -57,13 +56,7 @@ func (m *Model) newSequence(q Query) *Sequence {
 	s.KVRows.Len = plan.KVRows
 
 	if q.Search != nil {
-		s.search = &searchState{
-			Search: q.Search, limit: q.MaxNew, running: make([]hypothesis, 1),
-			context: []int32{m.info.StartToken}, random: rand.New(rand.NewPCG(q.Search.Seed, 0)),
-		}
-		if m.info.DecoderOnly {
-			s.search.context = q.Source
-		}
+		s.search = newSearchState(&m.info, q)
 	}
 
 	return s
@@ -87,10 +80,8 @@ func (s *Sequence) Cost() int {
 		return s.sourceTokens()
 	case s.scoring():
 		return DecoderCost * s.targetTokens()
-	case s.search != nil:
-		return 2 * DecoderCost * s.search.Beams // Logits are processed on the host.
 	}
-	return DecoderCost
+	return DecoderCost * s.Query.Beams()
 }
 
 // sourceTokens counts the prompt and the window that are encoded next.

@@ -7,8 +7,11 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"gonum.org/v1/gonum/floats"
 
 	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/engine"
+	"github.com/dptune/dpt/model/engine/portable"
 	"github.com/dptune/dpt/model/nn"
 )
 
@@ -110,16 +113,9 @@ func TestSamplingDistribution(t *testing.T) {
 	var want searches
 	readJSON(t, "v10/search.json", &want)
 	for _, draw := range want.Draws {
-		s := model.DefaultSearch()
-		s.Temperature = draw.Search.Temperature
-		s.TopK = draw.Search.TopK
-		s.TopP = draw.Search.TopP
-
-		ids, probabilities := s.Distribution(want.Logits)
-		got := make([]float64, len(want.Logits))
-		for i, id := range ids {
-			got[id] = probabilities[i]
-		}
+		s := draw.Search
+		got := portable.Weights(want.Logits, &engine.Draw{Temperature: s.Temperature, TopK: s.TopK, TopP: s.TopP})
+		floats.Scale(1/floats.Sum(got), got)
 
 		for i := range got {
 			assert.Equalf(t, cmp.Compare(draw.Probabilities[i], 0), cmp.Compare(got[i], 0),

@@ -26,8 +26,10 @@ func (m *network) NewCache(ws engine.Workspace, sourceRows, kvRows int) nn.Cache
 	return c
 }
 
-// selfRows returns a beam's self-attention cache rows, including that of the current position.
-func selfRows(q *nn.Sequence, beam int) engine.Span {
+func (c *cache) Layers() []engine.Tensor { return c.kv }
+
+// BeamRows returns those of self-attention.
+func (c *cache) BeamRows(q *nn.Sequence, beam int) engine.Span {
 	return engine.Span{Start: q.KVRows.Start + beam*q.Query.MaxNew, Len: q.Position + 1}
 }
 
@@ -99,7 +101,7 @@ func (c *cache) Next(batch []*nn.Sequence) engine.Tensor {
 	for _, q := range batch {
 		for beam := range q.Beams() {
 			last := c.cfg.generationStart()
-			self := selfRows(q, beam)
+			self := c.BeamRows(q, beam)
 			if q.Position > 0 {
 				last = q.LastToken(beam)
 			}
@@ -181,25 +183,5 @@ func (c *cache) project(batch []*nn.Sequence) {
 		c.Tmp.Reset()
 		kv := c.Linear(c.Tmp, engine.Narrow, enc, c.decoder[i].cross.kv)
 		c.Engine.ScatterRows(c.kv[i], kv, rows)
-	}
-}
-
-func (c *cache) Reorder(q *nn.Sequence, parents []int) {
-	var from, to []int32
-	for beam, parent := range parents {
-		if beam != parent {
-			from = nn.AppendRows(from, selfRows(q, parent))
-			to = nn.AppendRows(to, selfRows(q, beam))
-		}
-	}
-
-	if from == nil {
-		return
-	}
-
-	for i := range c.kv {
-		c.Poll()
-		c.Tmp.Reset()
-		c.Engine.ScatterRows(c.kv[i], c.Gather(c.Tmp, c.kv[i], from), c.Tmp.Index(to))
 	}
 }

@@ -106,8 +106,8 @@ func (pl planner) pairElems(c int, p nn.Pair, train bool) int {
 // decodingElems estimates the activation elements of one decoding step of a query.
 func (pl planner) decodingElems(q nn.Query) int {
 	perBeam := pl.pairElems(0, nn.Pair{Target: make([]int32, 1)}, false) + 6*pl.cfg.NumHeads*pl.cfg.DModel
-	if q.Search != nil { // Add the logits in float64 and a copy of one layer's KV cache.
-		perBeam += 2*pl.cfg.VocabSize + q.MaxNew*2*pl.cfg.inner()
+	if q.Beams() > 1 { // Reordering the beams copies one layer's KV cache.
+		perBeam += q.MaxNew * 2 * pl.cfg.inner()
 	}
 	return q.Beams() * perBeam
 }

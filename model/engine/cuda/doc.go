@@ -10,5 +10,5 @@
 // batches use a second algorithm if it is bitwise identical (planner.go, trial.go). Other matmuls
 // always use native kernels, as do all matmuls if cuBLASLt is missing or DPT_LIBCUBLASLT is "none".
 //
-// Ops run asynchronously on a single stream. Download and Argmax synchronize and report errors.
+// Ops run asynchronously on a single stream. Download, Argmax and Choose synchronize and report errors.
 package cuda

@@ -6,12 +6,15 @@ import (
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/engine/cuda/internal/driver"
 	"github.com/dptune/dpt/model/engine/internal/check"
+	"github.com/dptune/dpt/model/engine/internal/choices"
 )
 
 // rowOps implements norms, activations and losses.
 type rowOps struct {
 	*executor
-	best []uint64 // Argmax's candidates
+	best       []uint64 // Argmax's candidates
+	choices    []int32  // Choose's operands
+	candidates []choices.Candidate
 }
 
 const (

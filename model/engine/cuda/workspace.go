@@ -20,7 +20,7 @@ const (
 // workspace is a bump allocator for device memory. Several chunks are replaced after a Reset by one
 // that exceeds the peak usage, so a repeated step does not allocate.
 //
-// After an allocation fails, ops are no-ops until Download or Argmax returns the error.
+// After an allocation fails, ops are no-ops until the next download returns the error.
 type workspace struct {
 	pool.Marks
 	e       *executor

@@ -177,6 +177,11 @@ func (m *Engine) Argmax(dst []int32, logits engine.Tensor) error {
 	return err
 }
 
+func (m *Engine) Choose(dst []engine.Candidate, logits engine.Tensor, rows []engine.Choice) error {
+	defer m.record(Other, 0, time.Now())
+	return m.Engine.Choose(dst, logits, rows)
+}
+
 func (m *Engine) LayerNormForward(
 	y, c, r, x, delta engine.Tensor, g engine.NormWeight, b engine.Table, eps float64,
 ) {

@@ -34,6 +34,9 @@ var (
 // errors of their gradients do not average out, and a correct engine can exceed the tolerance.
 const promptLength = 24
 
+// checkedVocabulary is wide enough that a GPU divides a row of logits among several warps.
+const checkedVocabulary = 600
+
 // Run verifies e on the miniature of an architecture. The model's memory remains allocated until
 // e is closed.
 func Run(e engine.Trainer, full nn.Architecture, tol Tolerance) error {
@@ -67,6 +70,9 @@ func Run(e engine.Trainer, full nn.Architecture, tol Tolerance) error {
 		}
 	}
 
+	if err == nil && arch.Info().Generates {
+		err = CheckChoose(e, checkedVocabulary)
+	}
 	if s, ok := e.(Summer); ok && err == nil {
 		return CheckSum(s, arch.Info().Dim)
 	}

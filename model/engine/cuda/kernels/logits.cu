@@ -1,6 +1,6 @@
 // Cross-entropy and argmax over large vocabularies. Each block handles 4,096 columns of a row,
 // which keeps occupancy high for small batches. The split depends only on the column count.
-#include "chunk.cuh"
+#include "rank.cuh"
 
 #define PART_COLS 4096
 #define LOWEST -3.402823466e38f // This is finite because ∞ − ∞ is NaN.
@@ -71,22 +71,12 @@ KERNEL(cross_entropy_backward, CrossEntropyBackward, 256) {
 	store8(a.dlogits, c.row, c.col, x);
 }
 
-// rank_of returns a sort key for argmax, with the complemented column in its low 32 bits. Ties go
-// to the first column. NaN ranks highest and has column -1.
-static __device__ inline uint64_t rank_of(float x, int col) {
-	if (x != x) return 0xffffffff00000000ull;
-	uint32_t bits = __float_as_uint(x + 0.0f); // -0 becomes 0
-	bits ^= bits >> 31 ? 0xffffffffu : 0x80000000u;
-	return (uint64_t)bits << 32 | (uint32_t)~col;
-}
-
 struct Argmax {
 	Matrix logits;
 	uint64_t *best; // [rows, parts]
 };
 
 KERNEL(argmax, Argmax, 256) {
-	__shared__ uint64_t warps[8];
 	int from = blockIdx.y * PART_COLS;
 	uint64_t best = 0;
 	EACH(i, HELD) {
@@ -96,11 +86,6 @@ KERNEL(argmax, Argmax, 256) {
 		EACH(j, 8)
 			if (col + j < a.logits.cols) best = max(best, rank_of(x[j], col + j));
 	}
-#pragma unroll
-	for (int stride = 16; stride > 0; stride >>= 1) best = max(best, __shfl_xor_sync(FULL_WARP, best, stride));
-	if (threadIdx.x % 32 == 0) warps[threadIdx.x / 32] = best;
-	__syncthreads();
-	if (threadIdx.x) return;
-	for (int i = 1; i < blockDim.x / 32; i++) best = max(best, warps[i]);
-	a.best[(size_t)blockIdx.x * gridDim.y + blockIdx.y] = best;
+	best = block_best(best);
+	if (threadIdx.x == 0) a.best[(size_t)blockIdx.x * gridDim.y + blockIdx.y] = best;
 }

@@ -111,6 +111,23 @@ func Argmax(dst []int32, logits engine.Tensor) {
 	Shape("Argmax", "logits", logits, len(dst), max(1, logits.Cols()))
 }
 
+// Choose checks the operands of that op.
+func Choose(dst []engine.Candidate, logits engine.Tensor, rows []engine.Choice) {
+	Shape("Choose", "logits", logits, len(rows), max(1, logits.Cols()))
+	total := 0
+	for i, c := range rows {
+		Index("Choose", c.Forbidden, len(c.Forbidden), 0, logits.Cols())
+		Index("Choose", c.Penalized, len(c.Penalized), 0, logits.Cols())
+		if c.Draw == nil && c.Best < 1 {
+			panic(fmt.Sprintf("engine: Choose: row %d asks for %d candidates, want at least 1", i, c.Best))
+		}
+		total += c.Candidates()
+	}
+	if len(dst) != total {
+		panic(fmt.Sprintf("engine: Choose: room for %d candidates, want %d", len(dst), total))
+	}
+}
+
 // Segments summarizes a valid [engine.SegmentSpec].
 type Segments struct {
 	Count      int
