@@ -14,7 +14,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dptune/dpt/coordinator/outputs/internal/eventpb"
-	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/internal/owned"
 )
 
@@ -103,17 +102,6 @@ func (e *eventFile) Add(step int64, at time.Time, scalars ...Scalar) error {
 		e.last[s.Tag] = step
 	}
 	return nil
-}
-
-// ReadScalars calls f with the scalars of each event in a directory's event file.
-func ReadScalars(dir string, f func(step int64, scalars []Scalar)) error {
-	file, err := fsutil.Open(filepath.Join(dir, EventFileName))
-	if err != nil {
-		return fmt.Errorf("TensorBoard event file: %w", err)
-	}
-	defer file.Close()
-	_, err = readEvents(file, f)
-	return err
 }
 
 // Close closes the file.

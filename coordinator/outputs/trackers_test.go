@@ -19,7 +19,11 @@ import (
 func seen(t *testing.T, dir string) map[string]map[int64]float64 {
 	t.Helper()
 	values := map[string]map[int64]float64{}
-	err := ReadScalars(filepath.Join(dir, "tensorboard"), func(step int64, scalars []Scalar) {
+	file, err := os.Open(filepath.Join(dir, "tensorboard", EventFileName))
+	require.NoError(t, err)
+	defer file.Close()
+
+	_, err = readEvents(file, func(step int64, scalars []Scalar) {
 		for _, s := range scalars {
 			if values[s.Tag] == nil {
 				values[s.Tag] = map[int64]float64{}

@@ -125,9 +125,14 @@ func (e *attentionOps) attention(args C.dpt_attn, seg engine.Segments) {
 	t.e = e
 	t.args = args
 	t.args.amx = e.kernels.amx
-	e.reserve(int(C.dpt_attention_scratch(e.kernels, &t.args, C.long(s.QMax), C.long(s.KMax))))
+	e.reserve(t.scratchBytes(s.QMax, s.KMax))
 	e.run(s.Len()*int(args.heads), 8*s.Work*int(args.heads*args.d), t)
 	t.args = C.dpt_attn{}
+}
+
+// scratchBytes returns the memory that a worker needs for segments of at most that many queries and keys.
+func (t *attentionTask) scratchBytes(queries, keys int) int {
+	return int(C.dpt_attention_scratch(t.e.kernels, &t.args, C.long(queries), C.long(keys)))
 }
 
 func (t *attentionTask) Do(part, worker int) {

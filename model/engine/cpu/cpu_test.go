@@ -216,6 +216,9 @@ func TestFunctions(t *testing.T) {
 	}
 }
 
+// setC sets a field of a C struct, whose type a test cannot name.
+func setC[T ~int32 | ~int64](field *T, value int) { *field = T(value) }
+
 // TestAttentionScratch checks that the scratch size also covers shorter segments.
 func TestAttentionScratch(t *testing.T) {
 	for _, table := range kernels.Tables() {
@@ -223,11 +226,14 @@ func TestAttentionScratch(t *testing.T) {
 		defer e.Close()
 
 		for _, d := range []int{4, 16, 24, 64, 256} {
-			for _, backward := range []bool{false, true} {
+			for backward := range 2 {
+				task := attentionTask{e: &attentionOps{executor: e.executor}}
+				setC(&task.args.d, d)
+				setC(&task.args.backward, backward)
 				for _, peak := range []struct{ queries, keys int }{{100, 3}, {100, 16}, {100, 40}, {1000, 500}} {
-					want := e.attentionScratch(d, backward, peak.queries, peak.keys)
+					want := task.scratchBytes(peak.queries, peak.keys)
 					for queries := 1; queries <= peak.queries; queries++ {
-						got := e.attentionScratch(d, backward, queries, peak.keys)
+						got := task.scratchBytes(queries, peak.keys)
 						require.LessOrEqualf(t, got, want,
 							"%s: %d keys of %d columns, backward %v: %d queries take %d bytes, %d queries %d",
 							e.kernelsName(), peak.keys, d, backward, queries, got, peak.queries, want)

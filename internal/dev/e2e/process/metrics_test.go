@@ -2,9 +2,11 @@ package process
 
 import (
 	"bytes"
+	"encoding/binary"
 	"encoding/json"
 	"io"
 	"net/http"
+	"os"
 	"path/filepath"
 	"regexp"
 	"strconv"
@@ -14,6 +16,9 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoregistry"
 
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/internal/testutil"
@@ -98,6 +103,38 @@ func expectOnDashboard(t *testing.T, addr, key string, page map[string]float64, 
 	}
 }
 
+// event is the JSON form of a record in TensorBoard's file.
+type event struct {
+	Step    int64 `json:",string"`
+	Summary struct {
+		Values []struct {
+			Tag         string
+			SimpleValue float32
+		}
+	}
+}
+
+// readEvents decodes an event file, whose checksums the tests of package outputs verify.
+func readEvents(t *testing.T, path string) (events []event) {
+	t.Helper()
+	const header, checksum = 12, 4
+	data, err := os.ReadFile(path)
+	require.NoError(t, err)
+	eventType, err := protoregistry.GlobalTypes.FindMessageByName("dpt.tensorboard.Event")
+	require.NoError(t, err)
+
+	for len(data) > 0 {
+		end := header + binary.LittleEndian.Uint64(data)
+		message := eventType.New().Interface()
+		require.NoError(t, proto.Unmarshal(data[header:end], message))
+		var e event
+		require.NoError(t, json.Unmarshal([]byte(protojson.Format(message)), &e))
+		events = append(events, e)
+		data = data[end+checksum:]
+	}
+	return events
+}
+
 // expectInTensorBoard checks a run's float32 values in its event file.
 func expectInTensorBoard(t *testing.T, out string, steps []outputs.StepLine, evals []outputs.EvalLine) {
 	t.Helper()
@@ -108,12 +145,11 @@ func expectInTensorBoard(t *testing.T, out string, steps []outputs.StepLine, eva
 	got := map[point]float32{}
 	want := map[point]float32{}
 
-	err := outputs.ReadScalars(filepath.Join(out, "tensorboard"), func(step int64, scalars []outputs.Scalar) {
-		for _, s := range scalars {
-			got[point{s.Tag, step}] = float32(s.Value)
+	for _, e := range readEvents(t, filepath.Join(out, "tensorboard", outputs.EventFileName)) {
+		for _, v := range e.Summary.Values {
+			got[point{v.Tag, e.Step}] = v.SimpleValue
 		}
-	})
-	require.NoError(t, err)
+	}
 
 	for _, l := range steps {
 		want[point{"train/loss", int64(l.Step)}] = float32(l.Loss)
