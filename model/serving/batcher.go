@@ -31,7 +31,7 @@ type Query struct {
 // Limits configures a Batcher. Zero fields take their defaults.
 type Limits struct {
 	Waiting int // maximum number of queries that have not started; default 1024
-	Batch   int // maximum queries per step; default 64
+	Batch   int // maximum queries per step; default 64, or 256 on a GPU
 }
 
 // maxTargets bounds the number of losses in the replies to one request.
@@ -102,7 +102,8 @@ func New(backbone *model.Backbone, limits Limits, observe func(Batch)) (*Batcher
 		return nil, fmt.Errorf("allocate the KV cache: %w", err)
 	}
 
-	limits = Limits{Waiting: cmp.Or(limits.Waiting, 1024), Batch: cmp.Or(limits.Batch, 64)}
+	size := stepSizeOf(session)
+	limits = Limits{Waiting: cmp.Or(limits.Waiting, 1024), Batch: cmp.Or(limits.Batch, size.queries)}
 	b := &Batcher{session: session, limits: limits, ended: make(chan struct{}), failed: make(chan error, 1)}
 	b.changed = sync.NewCond(&b.mu)
 	go func() {

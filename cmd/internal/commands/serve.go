@@ -49,7 +49,7 @@ func newServeOptions() *serveOptions {
 		timeout:   time.Minute,
 		stopGrace: 30 * time.Second,
 		maxBody:   1 << 20,
-		limits:    serving.Limits{Waiting: 1024, Batch: 64},
+		limits:    serving.Limits{Waiting: 1024},
 		log:       cli.DefaultLog(),
 	}
 }
@@ -82,7 +82,8 @@ func (f *serveOptions) command() *cli.Command {
 	g.Int(&f.maxBody, "max-request-size", "limit the request body size, in bytes", cli.AtLeast(1))
 	g.Int(&f.limits.Waiting, "max-waiting", "limit the number of queued inputs; further requests get HTTP 429",
 		cli.AtLeast(1))
-	g.Int(&f.limits.Batch, "max-batch", "limit the number of inputs per step", cli.AtLeast(1))
+	g.Int(&f.limits.Batch, "max-batch", "limit the number of inputs per step", cli.AtLeast(1)).
+		DefaultText("64, or 256 on a GPU")
 	f.bindLengths(cmd)
 	f.http.Bind(cmd.Group("Health and metrics"))
 	f.security.BindTLS(cmd.Group("Security"))
