@@ -54,14 +54,37 @@ func (m *Model) Infer(queries []Query) ([]Reply, error) {
 	return replies, nil
 }
 
+// Decoding tells [Model.EvaluateWith] how to find the outputs.
+type Decoding struct {
+	MaxNew int // MaxNew is the maximum number of tokens to generate.
+	// Searches is nil for greedy decoding, or has the search of each pair. They may differ only in their seeds.
+	Searches []*Search
+	// AllChoices scores even the choices that cannot win, and returns their losses.
+	AllChoices bool
+}
+
 // Evaluate writes the loss of each pair's target to losses, and greedily decodes at most maxNew
 // tokens, omitting the end-of-sequence token. An empty target has zero loss. w must have no head.
 //
 // Nothing is generated for a pair with Choices. Its output is the first choice with the smallest
 // loss under Infer, without the end-of-sequence token.
 func (m *Model) Evaluate(w adapter.Weights, pairs []Pair, maxNew int, losses []float64) ([][]int32, error) {
-	if maxNew < 0 {
-		return nil, fmt.Errorf("%d new tokens, want 0 or more", maxNew)
+	replies, err := m.EvaluateWith(w, pairs, Decoding{MaxNew: maxNew}, losses)
+	return Outputs(replies), err
+}
+
+// Outputs returns the Output of each reply.
+func Outputs(replies []Reply) (outputs [][]int32) {
+	for _, r := range replies {
+		outputs = append(outputs, r.Output)
+	}
+	return outputs
+}
+
+// EvaluateWith is Evaluate for any decoding. It encodes each source once.
+func (m *Model) EvaluateWith(w adapter.Weights, pairs []Pair, d Decoding, losses []float64) ([]Reply, error) {
+	if d.MaxNew < 0 {
+		return nil, fmt.Errorf("%d new tokens, want 0 or more", d.MaxNew)
 	}
 
 	err := cmp.Or(checkLosses(losses, pairs), m.info.checkAdapter(w), m.info.checkPairs(nil, pairs, true))
@@ -71,19 +94,22 @@ func (m *Model) Evaluate(w adapter.Weights, pairs []Pair, maxNew int, losses []f
 
 	all := make([]*Sequence, len(pairs))
 	for i, p := range pairs {
-		q := Query{Adapter: w, Source: p.Source, MaxNew: maxNew}
+		q := Query{Adapter: w, Source: p.Source, MaxNew: d.MaxNew}
+		if d.Searches != nil {
+			q.Search = d.Searches[i]
+		}
 		if len(p.Choices) > 0 {
 			q.Targets = p.Choices
 			q.MaxNew = 0
 		} else if len(p.Target) > 0 {
 			q.Targets = [][]int32{p.Target}
 		}
-		if repeatsSource(pairs, i) {
+		if d.repeats(pairs, i) {
 			q.MaxNew = 0
 		}
 		all[i] = m.newSequence(q)
 		if len(p.Choices) > 0 {
-			all[i].ranking = newRanking(all[i], p)
+			all[i].ranking = newRanking(all[i], p, d.AllChoices)
 		}
 	}
 
@@ -91,28 +117,29 @@ func (m *Model) Evaluate(w adapter.Weights, pairs []Pair, maxNew int, losses []f
 		return nil, err
 	}
 
-	out := make([][]int32, len(pairs))
+	replies := make([]Reply, len(pairs))
 	for i, q := range all {
 		losses[i] = 0
 		if len(pairs[i].Target) > 0 {
 			losses[i] = q.Losses[0]
 		}
-		out[i] = q.Output
+		replies[i].Output = q.Output
 		if q.ranking != nil {
 			choice := pairs[i].Choices[q.ranking.best()]
-			out[i] = slices.Clone(choice[:len(choice)-1])
-		} else if repeatsSource(pairs, i) {
-			out[i] = slices.Clone(out[i-1])
+			replies[i] = Reply{Output: slices.Clone(choice[:len(choice)-1]), Losses: q.ranking.allLosses()}
+		} else if d.repeats(pairs, i) {
+			replies[i].Output = slices.Clone(replies[i-1].Output)
 		}
 	}
 
-	return out, nil
+	return replies, nil
 }
 
-// repeatsSource reports whether pair i would generate the text of its predecessor again, as when a
-// data set has one row for each reference.
-func repeatsSource(pairs []Pair, i int) bool {
-	return i > 0 && len(pairs[i-1].Choices) == 0 && slices.Equal(pairs[i].Source, pairs[i-1].Source)
+// repeats reports whether pair i would generate the text of its predecessor again, as when a data
+// set has one row for each reference.
+func (d Decoding) repeats(pairs []Pair, i int) bool {
+	samples := d.Searches != nil && d.Searches[i].Sample
+	return i > 0 && !samples && len(pairs[i-1].Choices) == 0 && slices.Equal(pairs[i].Source, pairs[i-1].Source)
 }
 
 // complete runs sequences to the end, in passes that fit in Options.MaxElems.

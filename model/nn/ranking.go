@@ -19,11 +19,12 @@ type ranking struct {
 	choices  [][]int32
 	latest   []int // for each choice, the index among the sequence's targets of its longest prefix
 	depth    int   // the tokens that the last round scored
+	all      bool  // whether the first round scores all choices in full
 }
 
 // newRanking makes the sequence score p.Target first, and then search p.Choices.
-func newRanking(s *Sequence, p Pair) *ranking {
-	r := &ranking{sequence: s, choices: p.Choices, latest: make([]int, len(p.Choices)), depth: 1}
+func newRanking(s *Sequence, p Pair, all bool) *ranking {
+	r := &ranking{sequence: s, choices: p.Choices, latest: make([]int, len(p.Choices)), depth: 1, all: all}
 	s.Query.Targets = nil
 
 	// The true choice is the best guess, and its loss is needed anyway.
@@ -32,11 +33,11 @@ func newRanking(s *Sequence, p Pair) *ranking {
 		s.Query.Targets = append(s.Query.Targets, p.Target)
 	}
 
-	all := make([]int, len(p.Choices))
-	for i := range all {
-		all[i] = i
+	open := make([]int, len(p.Choices))
+	for i := range open {
+		open[i] = i
 	}
-	r.request(all, max(known, 0))
+	r.request(open, max(known, 0))
 	return r
 }
 
@@ -56,7 +57,7 @@ func (r *ranking) request(open []int, favorite int) {
 	for _, i := range open {
 		switch c := r.choices[i]; {
 		case i == favorite:
-		case len(open) <= fewChoices:
+		case r.all || len(open) <= fewChoices:
 			add(i, c)
 		default:
 			add(i, c[:min(r.depth, len(c))])
@@ -88,6 +89,16 @@ func (r *ranking) best() int {
 		}
 	}
 	return best
+}
+
+// allLosses returns the loss of each choice, or nil unless they were all asked for.
+func (r *ranking) allLosses() (losses []float64) {
+	if r.all {
+		for i := range r.choices {
+			losses = append(losses, r.loss(i))
+		}
+	}
+	return losses
 }
 
 func (r *ranking) isComplete(i int) bool {

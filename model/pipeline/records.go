@@ -40,20 +40,25 @@ func (p *Pipeline) Records(ctx context.Context, split *dataset.Split, outputs []
 		return nil, err
 	}
 
+	return Evaluation{Outputs: outputs, Probabilities: probabilities}.Records(split), nil
+}
+
+// Records combines a split with the result of [Pipeline.EvaluateWithProbabilities].
+func (result Evaluation) Records(split *dataset.Split) []Record {
 	records := make([]Record, len(split.Eval))
 	for i, e := range split.Eval {
-		r := Record{ID: e.ID, Input: e.Source, Prediction: outputs[i], TrueLabel: split.TrueLabel(i)}
-		_, r.PredictedLabel = split.Answer(i, outputs[i])
+		r := Record{ID: e.ID, Input: e.Source, Prediction: result.Outputs[i], TrueLabel: split.TrueLabel(i)}
+		_, r.PredictedLabel = split.Answer(i, result.Outputs[i])
 		r.Answers = e.Answers
 		if len(e.Answers) == 0 {
 			r.Target = e.Target
 		}
-		if probabilities != nil {
-			r.Probability = &probabilities[i]
+		if result.Probabilities != nil {
+			r.Probability = &result.Probabilities[i]
 		}
 		records[i] = r
 	}
-	return records, nil
+	return records
 }
 
 // probabilities returns that of each example's predicted label, or nil if the task generates text.
