@@ -21,6 +21,7 @@ class Bench:
     data: pathlib.Path
     llama_cpp: pathlib.Path | None  # The directory of llama.cpp's programs.
     compiles: bool  # Whether to try torch.compile.
+    baseline: pathlib.Path | None  # Another dpt, which some cases run too.
 
     def dpt(self, *args: object, dtype: str = "f32") -> Command:
         return [self.program, *args, "--threads=1", f"--dtype={dtype}"]
@@ -31,14 +32,16 @@ class Bench:
     def marginal(self, large: Command, minimal: Command) -> list[Trial]:
         return [measure.marginal(self.dpt(*large, dtype=dtype), self.dpt(*minimal, dtype=dtype)) for dtype in DTYPES]
 
-    def served(self, run: str, path: str, texts: Sequence[str]) -> list[Trial]:
-        bodies = [{"inputs": [text]} for text in texts]
-
+    def served(self, run: str, path: str, bodies: Sequence[object]) -> list[Trial]:
         def serve(dtype: str) -> Trial:
             return measure.served(lambda port: self.dpt("serve", run, f"--listen=127.0.0.1:{port}", dtype=dtype), path,
                                   bodies)
 
         return [serve(dtype) for dtype in DTYPES]
+
+    def versions(self) -> list["Bench"]:
+        """Returns this bench, and one for any baseline."""
+        return [self, dataclasses.replace(self, program=self.baseline)] if self.baseline else [self]
 
     def trained(self, name: str, *flags: object) -> str:
         """Returns the directory of a run, which it trains only once."""
@@ -79,11 +82,16 @@ def results() -> dict[str, Any]:
     return dict(json.loads(RESULTS.read_text())) if RESULTS.exists() else {}
 
 
-def record(case: str, our_trials: Sequence[Trial], their_trials: dict[str, Trial]) -> None:
-    """Runs a case and stores it. our_trials has dpt's default first, and then bfloat16 if that applies."""
-    *_, costs = zip(*our_trials, *their_trials.values(), strict=True)
-    ours, theirs = costs[:len(our_trials)], dict(zip(their_trials, costs[len(our_trials):]))
-    row = {"dpt": [vars(cost) for cost in ours], "peers": {name: vars(cost) for name, cost in theirs.items()}}
+def record(case: str, our_trials: Sequence[Trial], their_trials: dict[str, Trial],
+           controls: dict[str, Trial] | None = None) -> None:
+    """Runs a case and stores it. our_trials has dpt's default first, and then bfloat16 if that applies.
+
+    The controls take turns with the others, and are only printed.
+    """
+    trials = dict(zip(DTYPES, our_trials)) | their_trials | (controls or {})
+    *_, last = zip(*trials.values(), strict=True)
+    costs = dict(zip(trials, last))
+    row = {"dpt": [vars(cost) for cost in last[:len(our_trials)]],
+           "peers": {name: vars(costs[name]) for name in their_trials}}
     RESULTS.write_text(json.dumps(results() | {case: row}, indent=1))
-    seconds = ", ".join(f"{name} {cost.seconds:.3g}" for name, cost in [*zip(DTYPES, ours), *theirs.items()])
-    print(f"{case}: {seconds}", flush=True)
+    print(f"{case}: " + ", ".join(f"{name} {cost.seconds:.3g}" for name, cost in costs.items()), flush=True)

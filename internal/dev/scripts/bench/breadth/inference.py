@@ -2,7 +2,7 @@
 
 import json
 import pathlib
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from bench.breadth import measure, peers
 from bench.breadth.cases import Bench, peer_command, record, write_csv, write_sources
@@ -11,6 +11,7 @@ from bench.breadth.peers import MINILM, SMOLLM, T5, T5_BASE, Work
 
 PROMPT_LENGTH = 20
 TRANSLATE = "translate English to German: "
+PAIR = "source", "target"
 
 
 def generate(b: Bench) -> None:
@@ -49,14 +50,22 @@ def one_text(b: Bench) -> None:
         record(f"`predict`, one text, {label}, whole", ours, {"CTranslate2": theirs})
 
 
-def with_adapter(b: Bench) -> None:
-    """The adapter is a prompt of one vector, which hardly changes the outputs."""
+def single_requests(texts: Sequence[str]) -> list[object]:
+    return [{"inputs": [text]} for text in texts]
+
+
+def translator(b: Bench) -> tuple[str, list[tuple[str, str]]]:
+    """Returns a run and its pairs. Its prompt has one vector, which hardly changes the outputs."""
     pairs = [(TRANSLATE + original, original) for _, original in b.questions("dev")[:65]]
-    header = ["source", "target"]
-    run = b.trained("translate", "--model", T5, "--data", write_csv("pairs.csv", header, pairs), "--method=pt",
+    run = b.trained("translate", "--model", T5, "--data", write_csv("pairs.csv", PAIR, pairs), "--method=pt",
                     "--text-column=source", "--target-column=target", "--prompt-length=1", "--init-text=translate",
                     "--steps=1", "--batch-size=1", "--max-target-length=48")
     measure.once(peer_command("convert_to_ct2", T5))
+    return run, pairs
+
+
+def with_adapter(b: Bench) -> None:
+    run, pairs = translator(b)
     sources, targets = zip(*pairs[1:])
 
     def evaluate() -> Work:
@@ -65,7 +74,7 @@ def with_adapter(b: Bench) -> None:
                         model.score_batch(pieces(sources), [t[:-1] for t in pieces(targets)], max_batch_size=32))
 
     ours = b.marginal(["eval", run, "--data", "pairs.csv"],
-                      ["eval", run, "--data", write_csv("pair.csv", header, [(pairs[0][0], "Hi.")])])
+                      ["eval", run, "--data", write_csv("pair.csv", PAIR, [(pairs[0][0], "Hi.")])])
     record("`eval` by generation, 64 rows", ours, {"CTranslate2": measure.warm(evaluate)})
 
     texts = sources[:12]
@@ -74,7 +83,7 @@ def with_adapter(b: Bench) -> None:
         model, pieces = peers.ct2("Translator", T5)
         return lambda: [model.translate_batch(pieces([text]), beam_size=1, max_decoding_length=48) for text in texts]
 
-    record("`serve`, one translation", b.served(run, "/v1/generate", texts),
+    record("`serve`, one translation", b.served(run, "/v1/generate", single_requests(texts)),
            {"CTranslate2": measure.per(len(texts), measure.warm(one_by_one))})
 
 
@@ -168,4 +177,4 @@ def classify(b: Bench) -> None:
 
     texts = short[:200]
     theirs = {name: measure.per(len(texts), trial) for name, trial in embed(texts, 1).items()}
-    record("`serve`, MiniLM, one text", b.served(run, "/v1/classify", texts), theirs)
+    record("`serve`, MiniLM, one text", b.served(run, "/v1/classify", single_requests(texts)), theirs)

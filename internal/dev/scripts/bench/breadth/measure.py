@@ -1,5 +1,6 @@
 """Measures the CPU time and the peak memory of commands, servers and functions."""
 
+import contextlib
 import ctypes
 import dataclasses
 import http.client
@@ -127,14 +128,19 @@ def served(command: Callable[[int], Command], path: str, bodies: Sequence[object
     return least(serve_once(command, path, bodies) for _ in range(ROUNDS))
 
 
-def serve_once(command: Callable[[int], Command], path: str, bodies: Sequence[object]) -> Cost:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        port = probe.getsockname()[1]
-    server = start(command(port))
+@dataclasses.dataclass
+class Server:
+    process: subprocess.Popen[bytes]
+    port: int
 
-    def post(body: object) -> int:
-        client = http.client.HTTPConnection("127.0.0.1", port)
+    def post(self, path: str, body: object) -> None:
+        """Waits until the server is ready, and requires it to answer."""
+        while (status := self.try_post(path, body)) == 503 and self.process.poll() is None:
+            time.sleep(0.1)
+        assert status == 200, f"{self.process.args!r} answered {status}"
+
+    def try_post(self, path: str, body: object) -> int:
+        client = http.client.HTTPConnection("127.0.0.1", self.port)
         try:
             client.request("POST", path, json.dumps(body), {"Content-Type": "application/json"})
             reply = client.getresponse()
@@ -143,19 +149,30 @@ def serve_once(command: Callable[[int], Command], path: str, bodies: Sequence[ob
         reply.read()
         return reply.status
 
-    def used() -> float:
-        threads = pathlib.Path(f"/proc/{server.pid}/task").glob("*/schedstat")
-        return sum(int(thread.read_text().split()[0]) for thread in threads) / 1e9
+    def cost(self) -> Cost:
+        process = pathlib.Path(f"/proc/{self.process.pid}")
+        nanoseconds = sum(int(thread.read_text().split()[0]) for thread in process.glob("task/*/schedstat"))
+        kilobytes = int((process / "status").read_text().split("VmHWM:")[1].split()[0])
+        return Cost(nanoseconds / 1e9, kilobytes * 1024 / 1e6)
 
-    try:
-        while post(bodies[0]) == 503 and server.poll() is None:
-            time.sleep(0.1)
-        before = used()
-        statuses = {post(body) for body in bodies}
-        assert statuses == {200}, f"{command(port)} answered {statuses}"
-        status = pathlib.Path(f"/proc/{server.pid}/status").read_text()
-        kilobytes = int(status.split("VmHWM:")[1].split()[0])
-        return Cost((used() - before) / len(bodies), kilobytes * 1024 / 1e6)
-    finally:
-        server.terminate()
-        server.wait()
+
+@contextlib.contextmanager
+def serving(command: Callable[[int], Command]) -> Iterator[Server]:
+    with socket.socket() as probe:
+        probe.bind(("127.0.0.1", 0))
+        port = probe.getsockname()[1]
+    with start(command(port)) as process:
+        try:
+            yield Server(process, port)
+        finally:
+            process.terminate()
+
+
+def serve_once(command: Callable[[int], Command], path: str, bodies: Sequence[object]) -> Cost:
+    with serving(command) as server:
+        server.post(path, bodies[0])
+        before = server.cost()
+        for body in bodies:
+            server.post(path, body)
+        after = server.cost()
+    return Cost((after.seconds - before.seconds) / len(bodies), after.megabytes)

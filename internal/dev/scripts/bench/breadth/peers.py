@@ -85,8 +85,8 @@ def ct2(kind: str, name: str) -> tuple[Any, Callable[[Sequence[str]], list[list[
     return model, lambda texts: [encoding.tokens for encoding in encoder.encode_batch(texts)]
 
 
-def hf_generate(name: str, texts: Sequence[str], batch: int, **options: int) -> Work:
-    torch, model, encoder = pytorch(), load(name), tokenizer(name)
+def hf_generate(name: str, texts: Sequence[str], batch: int, limit: int = 512, **options: Any) -> Work:
+    torch, model, encoder = pytorch(), load(name), tokenizer(name, limit)
     return lambda: [model.generate(**tensors(rows, torch.tensor, left=name == SMOLLM), pad_token_id=0, **options)
                     for rows in sorted_batches(encoder, texts, batch)]
 

@@ -1,4 +1,4 @@
-"""Times each interface of dpt beside its peers on one thread, and updates the table.
+"""Times each interface of dpt beside its peers on one thread, and updates the tables.
 
     python run.py ../../../../../bin/dpt DATA_DIR WORK_DIR [GROUP ...]
 
@@ -15,12 +15,17 @@ import textwrap
 from typing import Any
 
 import sections
-from bench.breadth import cases, files, inference, training
+from bench.breadth import cases, files, inference, training, variants
 
-GROUPS = {group.__name__: group for group in (
-    training.steps, training.head, training.start, inference.generate, inference.one_text, inference.with_adapter,
-    inference.decode, inference.rank, inference.classify, files.tokenize, files.export, files.loader)}
-PACKAGES = "torch", "transformers", "peft", "ctranslate2", "onnxruntime", "tokenizers"
+# Each table has its groups, and the packages of their peers.
+TABLES = {
+    "breadth": ([training.steps, training.head, training.start, inference.generate, inference.one_text,
+                 inference.with_adapter, inference.decode, inference.rank, inference.classify, files.tokenize,
+                 files.export, files.loader],
+                ["torch", "transformers", "peft", "ctranslate2", "onnxruntime", "tokenizers"]),
+    "breadth-variants": ([variants.sampling, variants.pipe], ["torch", "transformers", "ctranslate2"]),
+}
+GROUPS = [group.__name__ for groups, _ in TABLES.values() for group in groups]
 HEADER = ["Case", "dpt, s", "With bf16, s", "Fastest peer, s", "Speedup", "With bf16", "dpt, MB", "Peer, MB"]
 
 
@@ -43,21 +48,27 @@ def main() -> None:
     parser.add_argument("dpt", type=path, help="run this dpt program")
     parser.add_argument("data", type=path, help="read superglue, banking77, disfl-qa and movie-reviews from here")
     parser.add_argument("work", type=path, help="keep fixtures and results in this directory")
-    parser.add_argument("groups", nargs="*", help=f"measure only these of {', '.join(GROUPS)}")
+    parser.add_argument("groups", nargs="*", choices=GROUPS, help="measure only these")
     parser.add_argument("--llama-cpp", type=path, help="also run llama.cpp's programs, built for this CPU, from here")
     parser.add_argument("--compile", action="store_true", help="also try torch.compile, which takes minutes")
+    parser.add_argument("--baseline", type=path, help="also print the times of this dpt for sampling and the pipe")
     args = parser.parse_args()
 
     os.environ.update(OMP_NUM_THREADS="1", OPENBLAS_NUM_THREADS="1", RAYON_NUM_THREADS="1", GOMAXPROCS="1",
                       HF_HUB_DISABLE_PROGRESS_BARS="1", TRANSFORMERS_VERBOSITY="error")
-    args.work.mkdir(parents=True, exist_ok=True)
-    os.chdir(args.work)
-    for group in args.groups or GROUPS:
-        GROUPS[group](cases.Bench(args.dpt, args.data, args.llama_cpp, args.compile))
+    for table, (groups, packages) in TABLES.items():
+        chosen = [group for group in groups if group.__name__ in (args.groups or GROUPS)]
+        if not chosen:
+            continue
+        versions = ", ".join(f"{name} {importlib.metadata.version(name)}" for name in packages)
+        (args.work / table).mkdir(parents=True, exist_ok=True)
+        os.chdir(args.work / table)
+        for group in chosen:
+            group(cases.Bench(args.dpt, args.data, args.llama_cpp, args.compile, args.baseline))
 
-    sections.write_table("breadth", HEADER, [row(*item) for item in cases.results().items()])
-    versions = ", ".join(f"{name} {importlib.metadata.version(name)}" for name in PACKAGES)
-    sections.write("breadth-setup", textwrap.fill(f"{datetime.date.today()}, {sections.cpu()}, with {versions}.", 100))
+        sections.write_table(table, HEADER, [row(*item) for item in cases.results().items()])
+        setup = f"{datetime.date.today()}, {sections.cpu()}, with {versions}."
+        sections.write(f"{table}-setup", textwrap.fill(setup, 100))
 
 
 if __name__ == "__main__":

@@ -3,10 +3,12 @@
     python run.py DATA_DIR [JOB ...] [--baseline COMMIT]
 
 Run "make cuda" first, and use an idle machine. The wait is the CPU time of all of a process's threads from the
-end of a download to the next launch. With all jobs and a baseline, this updates docs/results/gpu.
+end of a download to the next launch. With all jobs, this updates docs/results/gpu. The figures of a
+baseline are only printed.
 """
 
 import argparse
+import contextlib
 import dataclasses
 import json
 import os
@@ -14,7 +16,7 @@ import pathlib
 import shutil
 import subprocess
 import tempfile
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
 
 import sections
 
@@ -28,6 +30,8 @@ ROUNDS = 3
 ROWS = 32
 SMALL, BASE = "--model=google-t5/t5-small", "--model=google-t5/t5-base"
 SUPERGLUE = "--data={data}/superglue"
+
+Totals = dict[str, float]
 
 
 @dataclasses.dataclass
@@ -85,15 +89,17 @@ def build(source: pathlib.Path, program: pathlib.Path) -> None:
     subprocess.run(["bash", "-c", go_build, sections.ROOT / "bin/cuda/env", overlay, program], cwd=source, check=True)
 
 
-def downloads(program: pathlib.Path, arguments: str, data: pathlib.Path) -> list[dict[str, float]]:
+def downloads(program: pathlib.Path, arguments: str, data: pathlib.Path) -> list[Totals]:
     """Returns the driver's running totals at each download of a command."""
-    driver = str(pathlib.Path("null.so").resolve())
-    environment = os.environ | dict(DPT_LIBCUDA=driver, DPT_LIBCUBLASLT=driver, NULLCUDA_LOG="totals")
     command = [str(program), *(word.format(data=data) for word in arguments.split())]
     shutil.rmtree("run", ignore_errors=True)  # A baseline cannot overwrite the run of a later version.
-    done = subprocess.run(command, env=environment, capture_output=True, text=True)
+    done = subprocess.run(command, capture_output=True, text=True)
     if done.returncode != 0:
         raise SystemExit(f"{' '.join(command)} failed:\n{done.stderr[-2000:]}")
+    return read_totals()
+
+
+def read_totals() -> list[Totals]:
     return [json.loads(line) for line in pathlib.Path("totals").read_text().splitlines()]
 
 
@@ -105,46 +111,56 @@ def measure(program: pathlib.Path, job: Job, data: pathlib.Path) -> dict[str, fl
     return {name: (totals[-1][name] - totals[first][name]) / job.units for name in totals[first]}
 
 
-def row(job: Job, programs: list[pathlib.Path], data: pathlib.Path, rounds: int) -> list[str]:
+def rows_of(job: Job, programs: list[pathlib.Path], data: pathlib.Path, rounds: int) -> list[list[str]]:
     """Lets the programs take turns, and keeps each one's round with the shortest wait."""
     results = zip(*([measure(program, job, data) for program in programs] for _ in range(rounds)))
-    best = [min(runs, key=lambda run: run["idle_cpu"]) for runs in results]
-
-    def cell(name: str, scale: float, digits: int) -> str:
-        return " → ".join(f"{scale * run[name]:,.{digits}f}" for run in best)
-
-    return [job.title, cell("idle_cpu", 1e3, 1), cell("cpu", 1e3, 1), cell("launches", 1, 0), cell("bytes", 1e-6, 1)]
+    return [[job.title, f"{1e3 * best['idle_cpu']:,.1f}", f"{1e3 * best['cpu']:,.1f}", f"{best['launches']:,.0f}",
+             f"{best['bytes'] / 1e6:,.1f}"] for best in (min(runs, key=lambda run: run["idle_cpu"]) for runs in results)]
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__.split("\n\n")[0])
-    parser.add_argument("data", type=lambda text: pathlib.Path(text).resolve(), help="read the data sets from here")
-    parser.add_argument("jobs", nargs="*", choices=JOBS, help="measure only these")
-    parser.add_argument("--baseline", help="also measure this commit")
-    parser.add_argument("--rounds", type=int, default=ROUNDS, help="keep the best of this many runs")
-    args = parser.parse_args()
+def parser(doc: str, jobs: Iterable[str]) -> argparse.ArgumentParser:
+    p = argparse.ArgumentParser(description=doc.split("\n\n")[0])
+    p.add_argument("data", type=lambda text: pathlib.Path(text).resolve(), help="read the data sets from here")
+    p.add_argument("jobs", nargs="*", choices=jobs, help="measure only these")
+    p.add_argument("--baseline", help="also measure this commit")
+    return p
 
-    with tempfile.TemporaryDirectory() as temporary:
+
+@contextlib.contextmanager
+def built(baseline: str | None) -> Iterator[list[pathlib.Path]]:
+    """Enters a temporary directory and selects the driver. It yields the baseline's program, if any, and ours."""
+    with tempfile.TemporaryDirectory() as temporary, contextlib.chdir(temporary):
         work = pathlib.Path(temporary)
-        os.chdir(work)
-        pathlib.Path("disfl.json").symlink_to(args.data / "disfl-qa/train.json")
-        driver = sections.ROOT / "internal/dev/scripts/bench/host/nullcuda.c"
-        subprocess.run(["cc", "-std=c23", "-O2", "-shared", "-fPIC", "-o", "null.so", driver], check=True)
+        source = sections.ROOT / "internal/dev/scripts/bench/host/nullcuda.c"
+        driver = str(work / "null.so")
+        subprocess.run(["cc", "-std=c23", "-O2", "-shared", "-fPIC", "-o", driver, source], check=True)
+        os.environ.update(DPT_LIBCUDA=driver, DPT_LIBCUBLASLT=driver, NULLCUDA_LOG="totals")
 
         sources = {work / "dpt": sections.ROOT}
-        if args.baseline:
+        if baseline:
             subprocess.run(["git", "clone", "--quiet", "--shared", sections.ROOT, "baseline"], check=True)
-            subprocess.run(["git", "-C", "baseline", "checkout", "--quiet", "--detach", args.baseline], check=True)
+            subprocess.run(["git", "-C", "baseline", "checkout", "--quiet", "--detach", baseline], check=True)
             sources = {work / "dpt-baseline": work / "baseline"} | sources
         for program, source in sources.items():
             build(source, program)
+        yield list(sources)
 
-        header = ["Job", "Wait, CPU ms", "Whole process, CPU ms", "Launches", "Downloads, MB"]
-        rows = []
+
+def main() -> None:
+    options = parser(__doc__, JOBS)
+    options.add_argument("--rounds", type=int, default=ROUNDS, help="keep the best of this many runs")
+    args = options.parse_args()
+
+    rows = []
+    with built(args.baseline) as programs:
+        pathlib.Path("disfl.json").symlink_to(args.data / "disfl-qa/train.json")
         for name in args.jobs or JOBS:
-            rows.append(row(JOBS[name], list(sources), args.data, args.rounds))
-            print(" | ".join(rows[-1]), flush=True)
-    if args.baseline and not args.jobs:
+            measured = rows_of(JOBS[name], programs, args.data, args.rounds)
+            for program, cells in zip(programs, measured):
+                print(f"{program.name}: " + " | ".join(cells), flush=True)
+            rows.append(measured[-1])
+    if not args.jobs:
+        header = ["Job", "Wait, CPU ms", "Whole process, CPU ms", "Launches", "Downloads, MB"]
         sections.write_table("gpu-host", header, rows)
 
 
