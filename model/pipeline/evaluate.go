@@ -83,7 +83,7 @@ func (p *Pipeline) evaluate(ctx context.Context, split *dataset.Split, probabili
 
 		for i, r := range replies {
 			e.Outputs = append(e.Outputs, o.Decode(r.Output))
-			if atLimit(o, r.Output) {
+			if objective.AtLimit(o, r.Output) {
 				e.AtLimit++
 			}
 			if probabilities && maxNew == 0 {

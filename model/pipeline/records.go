@@ -2,17 +2,12 @@ package pipeline
 
 import (
 	"bytes"
-	"cmp"
-	"context"
 	"encoding/json"
-	"slices"
 
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/internal/owned"
 	"github.com/dptune/dpt/internal/setting"
-	"github.com/dptune/dpt/model"
-	"github.com/dptune/dpt/model/objective"
 )
 
 // Record is an example with its prediction, and a line of a file of predictions.
@@ -30,17 +25,6 @@ type Record struct {
 	Probability *float64 `json:"probability,omitempty"`
 	// Input is the model's input text, before truncation.
 	Input string `json:"input"`
-}
-
-// Records combines a split with the outputs of [Pipeline.Evaluate]. For a classifier, it runs the model
-// again to get the probabilities.
-func (p *Pipeline) Records(ctx context.Context, split *dataset.Split, outputs []string) ([]Record, error) {
-	probabilities, err := p.probabilities(ctx, split)
-	if err != nil {
-		return nil, err
-	}
-
-	return Evaluation{Outputs: outputs, Probabilities: probabilities}.Records(split), nil
 }
 
 // Records combines a split with the result of [Pipeline.EvaluateWithProbabilities].
@@ -61,36 +45,6 @@ func (result Evaluation) Records(split *dataset.Split) []Record {
 	return records
 }
 
-// probabilities returns that of each example's predicted label, or nil if the task generates text.
-func (p *Pipeline) probabilities(ctx context.Context, split *dataset.Split) (list []float64, _ error) {
-	kind, err := p.objectiveFor(split.Task)
-	if err != nil {
-		return nil, err
-	}
-	o := objective.New(kind, p.pre.Encoder, split.Task, split.Template)
-	choices, maxNew := o.Request()
-	if maxNew > 0 {
-		return nil, nil
-	}
-	stopPolling := p.interruptOn(ctx)
-	defer stopPolling()
-
-	for batch := range slices.Chunk(split.Eval, BatchSize) {
-		queries := make([]model.Query, len(batch))
-		for i, e := range batch {
-			queries[i] = model.Query{Adapter: p.adapter.Weights(), Source: o.Source(e).IDs, Targets: choices}
-		}
-		replies, err := p.backbone.Infer(queries)
-		if err != nil {
-			return nil, cmp.Or(context.Cause(ctx), err)
-		}
-		for _, reply := range replies {
-			list = append(list, o.Predict(reply.Output, reply.Losses).Probability())
-		}
-	}
-	return list, nil
-}
-
 // WritePredictions replaces a file with the records, as JSON Lines.
 func WritePredictions(path string, records []Record) error {
 	var b bytes.Buffer
@@ -107,10 +61,7 @@ func WritePredictions(path string, records []Record) error {
 // CheckPredictionsFile returns an [*owned.ForeignError] if path holds anything but predictions.
 func CheckPredictionsFile(path string) error {
 	return owned.CheckFile(path, func(head []byte) bool {
-		var record struct {
-			Record
-			Label string `json:"label"` // Files of 0.11 have this instead of PredictedLabel.
-		}
+		var record Record
 		line, _, _ := bytes.Cut(head, []byte("\n"))
 		hasFields := bytes.Contains(line, []byte(`"id":`)) && bytes.Contains(line, []byte(`,"prediction":`))
 		return hasFields && setting.UnmarshalJSON(line, &record) == nil

@@ -175,11 +175,16 @@ func (f *evalOptions) evaluate(ctx context.Context, cmd *cli.Command, std cli.IO
 		fmt.Fprintln(std.Err, jobview.ToyNote)
 	}
 
+	evaluate := pipe.Evaluate
+	if f.predictions != "" {
+		evaluate = pipe.EvaluateWithProbabilities
+	}
+
 	var predictions []pipeline.Record
 	for _, split := range splits {
 		job.WarnUnwritable(pipe.Preprocessor().Tokenizer, split.Split, &f.findings, logger)
 		f.findings.Flush(logger)
-		result, err := pipe.Evaluate(ctx, split.Split)
+		result, err := evaluate(ctx, split.Split)
 		if err != nil {
 			return err
 		}
@@ -189,11 +194,7 @@ func (f *evalOptions) evaluate(ctx context.Context, cmd *cli.Command, std cli.IO
 		if f.predictions == "" {
 			continue
 		}
-		records, err := pipe.Records(ctx, split.Split, result.Outputs)
-		if err != nil {
-			return err
-		}
-		for _, r := range records {
+		for _, r := range result.Records(split.Split) {
 			if len(splits) > 1 {
 				r.Task = split.Task.Name()
 			}

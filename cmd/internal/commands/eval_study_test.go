@@ -56,7 +56,7 @@ func TestSweepGetsTestScoresAndPredictionsSufficeForErrors(t *testing.T) {
 	runs, err := filepath.Glob(filepath.Join(out, "runs", "*"))
 	require.NoError(t, err)
 	require.Len(t, runs, 2)
-	file := cmdtest.WriteFile(t, t.TempDir(), "p.jsonl", `{"id":"0","prediction":"1","label":"1"}`+"\n") // As in 0.11.
+	file := cmdtest.WriteFile(t, t.TempDir(), "p.jsonl", `{"id":"0","prediction":"1"}`+"\n")
 	var right [2]float64
 	for i, run := range runs {
 		cmdtest.MustRun(t, nil, "eval", run, "--split", "test", "--predictions", file)
