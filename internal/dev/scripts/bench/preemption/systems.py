@@ -64,7 +64,7 @@ def write_examples(directory, count):
 class Dpt:
     """Runs dpt with its default timeouts and mutual TLS."""
 
-    def __init__(self, out, model, steps, replicas, worker_flags=()):
+    def __init__(self, out, model, steps, replicas):
         hosts = [f"127.0.0.{1 + i}" for i in range(replicas + workload.WORKERS)]
         certs = out / "certs"
         subprocess.run([BIN / "dpt", "certs", "--out", certs, "--role=replica,worker,user", *hosts],
@@ -86,7 +86,7 @@ class Dpt:
             self.servers.append(Machine(out / f"replica{i}.log", command, disk))
         self.metrics = [server.disk / "metrics.jsonl" for server in self.servers]
 
-        worker = [*HELPER, "worker", "-open", f"-certs={certs}", *worker_flags,
+        worker = [*HELPER, "worker", "-open", f"-certs={certs}",
                   f"-micro={workload.MICRO_BATCH * workload.EXAMPLE_SECONDS:.6f}s",
                   "-coord=" + ",".join(f"{host}:{PORT}" for host in hosts[:replicas])]
         self.workers = [Machine(out / f"worker{i}.log", [*worker, f"-host={host}"])
@@ -149,7 +149,6 @@ class Torchrun:
 SYSTEMS = {
     "dpt": functools.partial(Dpt, replicas=3),
     "dpt-single": functools.partial(Dpt, replicas=1),
-    "dpt-sum": functools.partial(Dpt, replicas=3, worker_flags=["-sum"]),  # Its workers sum as GPUs do.
     "torchft": Torchft,
     "torchrun": Torchrun,
 }
