@@ -62,9 +62,10 @@ func (s search) candidates(split string) (found []candidate, _ error) {
 	known, role := s.knownFiles(split)
 	isKnown := role == split || role == "" && split == splitTrain
 	column := s.marked
+	isMarked := column != nil && column.splits[split]
 	switch {
 	case known == nil:
-	case column != nil && column.splits[split]:
+	case isMarked:
 		found = []candidate{{files: known, column: column.name}}
 		if isKnown && split != splitTrain && len(column.splits) > 1 && s.SplitColumn == "" {
 			found = append(found, candidate{files: known})
@@ -84,7 +85,7 @@ func (s search) candidates(split string) (found []candidate, _ error) {
 	likely, doubtful, err := s.beside(known, role, split)
 	for _, files := range likely {
 		found = append(found, candidate{files: files})
-		if name := s.contradicts(files, split); name != "" {
+		if name := s.contradicts(files, split); name != "" && !isMarked {
 			found = append(found, candidate{files: files, column: name})
 		}
 	}

@@ -148,7 +148,7 @@ func parseConversation(b *builder, o rows.Object) {
 	}
 
 	b.checkLabel(o, b.spec.Answer, e.Answers != nil, "a reply")
-	if !o.OK() {
+	if !o.OK() || !checkTargetSize(o, b.spec.Answer, e.Target) {
 		return
 	}
 

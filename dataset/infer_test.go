@@ -375,3 +375,8 @@ func TestOpenTableObeysExplicitOptions(t *testing.T) {
 		})
 	}
 }
+
+func TestAnEmptyTrainingFileIsNamed(t *testing.T) {
+	_, err := infer(fstest.MapFS{"rows.csv": {}}, "rows.csv", io.Discard)
+	assert.ErrorContains(t, err, "rows.csv has no examples")
+}

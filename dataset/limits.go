@@ -18,6 +18,23 @@ const (
 	maxRepeats      = 8 // placeholders of one field
 )
 
+// maxRowTargets limits the bytes of a row's targets together. They are tokenized and scored whole, which takes
+// far more memory than the text.
+const maxRowTargets = 8 << 20
+
+// checkTargetSize records an error and returns false if the texts in a field of a row exceed maxRowTargets.
+func checkTargetSize(o rows.Object, field string, texts ...string) bool {
+	size := 0
+	for _, text := range texts {
+		size += len(text)
+	}
+	if size > maxRowTargets {
+		o.Fail("field %q has a target of %.1f MiB, want at most %d MiB; shorten it", o.Path(field),
+			float64(size)/(1<<20), maxRowTargets>>20)
+	}
+	return size <= maxRowTargets
+}
+
 // checkLimits bounds the number and the lengths of the labels.
 func (d TaskConfig) checkLimits() error {
 	if len(d.Labels) > maxLabels {

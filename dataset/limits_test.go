@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/fstest"
 
 	"github.com/stretchr/testify/assert"
 )
@@ -36,5 +37,18 @@ func TestTaskConfigsAreBounded(t *testing.T) {
 	} {
 		_, err := NewTask(TaskConfig{Name: "t", Source: c.source, Answer: "y", Labels: c.labels})
 		assert.Containsf(t, fmt.Sprint(err), c.want, "got %v", err)
+	}
+}
+
+func TestTargetsAreBounded(t *testing.T) {
+	half := `"` + strings.Repeat("a", maxRowTargets/2) + `"`
+	task := newTask(t, "name = 't'\nsource = '{q}'\nanswer = 'references'")
+	for list, want := range map[string]string{
+		half + "," + half:          "<nil>",
+		half + "," + half + `,"b"`: `val.jsonl:1: field "references" has a target of 8.0 MiB, want at most 8 MiB`,
+	} {
+		fsys := fstest.MapFS{"val.jsonl": {Data: []byte(`{"q": "q", "references": [` + list + "]}")}}
+		_, err := Load(fsys, task, "val", "")
+		assert.Contains(t, fmt.Sprint(err), want)
 	}
 }

@@ -168,6 +168,9 @@ func (d *TaskConfig) inferSplitColumn(fsys fs.FS, readsPrompts bool, log *slog.L
 		required := append([]string{d.Answer}, r.spec.templates[DPT].source.fields()...)
 		r.visit = func(o rows.Object) { checkColumns(o, required, marks.rows == 1) }
 	})
+	if err == nil && marks.rows == 0 {
+		err = fmt.Errorf("%s has no examples, want at least one row", train.shown())
+	}
 	if err != nil || d.SplitColumn == NoSplitColumn {
 		return true, err
 	}

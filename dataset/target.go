@@ -55,6 +55,8 @@ func (d TaskConfig) references(o rows.Object, split string) []string {
 
 	items := d.targetItems(o)
 	switch {
+	case !checkTargetSize(o, d.Answer, items...):
+		return nil
 	case len(items) <= 1 || d.TargetList == ListSequence:
 		return []string{strings.Join(items, d.listSeparator())}
 	case d.TargetList == ListReferences || slices.Contains(referenceFields, d.Answer):

@@ -221,11 +221,7 @@ func tokenList(tok tokenizer.Tokenizer, ids []int32) string {
 	ids = slices.Concat(tokenizer.Windows(ids)...)
 	var parts []string
 	for _, id := range ids[:min(limit, len(ids))] {
-		text := tok.Decode([]int32{id})
-		if id == tok.UnkID() {
-			text = "<unk>"
-		}
-		parts = append(parts, fmt.Sprintf("%d %q", id, text))
+		parts = append(parts, fmt.Sprintf("%d %q", id, tok.Decode([]int32{id})))
 	}
 
 	if rest := len(ids) - limit; rest > 0 {
