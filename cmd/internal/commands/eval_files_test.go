@@ -193,8 +193,15 @@ func TestADirectoryMeansTheRowsThatTheRunsColumnMarks(t *testing.T) {
 	train := append(strings.Fields("train --data all.csv --out run --steps 1 --batch-size 1 "+
 		"--prompt-length 2 --threads 1 --text-column q --target-column a"), "--model", cmdtest.ModelDir)
 	cmdtest.MustRun(t, nil, train...)
+	sweep := append(strings.Fields("sweep --data all.csv --out swept --steps 1 --batch-size 1 --methods lora "+
+		"--seeds 1 --threads 1 --text-column q --target-column a"), "--model", cmdtest.ModelDir)
+	cmdtest.MustRun(t, nil, sweep...)
+
+	// A scheduler repeats a command, whatever has appeared meanwhile.
 	writeQuestions(t, "test.csv", 5)
-	cmdtest.MustRun(t, nil, train...) // A scheduler repeats the command, whatever has appeared meanwhile.
+	cmdtest.MustRun(t, nil, train...)
+	cmdtest.MustRun(t, nil, sweep...)
+	assert.Len(t, listDir(t, "swept/runs"), 1)
 
 	assert.Contains(t, cmdtest.MustRun(t, nil, "eval", "run", "--data", ".", "--split", "test"), `"examples":2`)
 	code, _, stderr := cmdtest.Run(t, nil, "predict", "run", ".")

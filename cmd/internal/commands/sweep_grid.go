@@ -86,12 +86,13 @@ func (f *sweeper) resolveRuns(ctx context.Context) ([]*sweep.Trial, error) {
 
 	var runs []*sweep.Trial
 	f.inferred = resolver.InferredTasks{}
+	begun := begunRuns(f.out)
 
 	cells := map[string]*sweep.Trial{} // Resolving may read all of the data, and does not depend on the seed.
 	for _, point := range sweep.Points(append(sweep.Preset(f.preset, user), user...)) {
 		cell := point.Without("seed")
 		if cells[cell.String()] == nil {
-			cells[cell.String()], err = f.resolveCell(ctx, cell)
+			cells[cell.String()], err = f.resolveCell(ctx, cell, continuedBy(cell, begun))
 			if err != nil {
 				return nil, err
 			}
@@ -116,14 +117,15 @@ func (f *sweeper) resolveRuns(ctx context.Context) ([]*sweep.Trial, error) {
 	return f.planner().KeepRecordedSettings(runs)
 }
 
-// resolveCell resolves the runs that differ only in their seed.
-func (f *sweeper) resolveCell(ctx context.Context, point sweep.Point) (*sweep.Trial, error) {
+// resolveCell resolves the runs that differ only in their seed. continued may be nil.
+func (f *sweeper) resolveCell(ctx context.Context, point sweep.Point, continued *job.Settings) (*sweep.Trial, error) {
 	for {
 		cmd, jobFlags := f.newJobCommand()
 		if err := cmd.Parse(point.Args()); err != nil {
 			return nil, err
 		}
 		jobFlags.Inferred = f.inferred
+		jobFlags.Continued = func(string) *job.Settings { return continued }
 		resolved, err := jobFlags.Resolve(ctx, f.jobLogger, f.stderr)
 		if err != nil {
 			return nil, err
