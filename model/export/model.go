@@ -148,7 +148,7 @@ func (r *Request) writeGGUF(
 
 // writeClassifier writes a model of sentence-transformers. files holds its tokenizer.
 func writeClassifier(dir string, saved adapter.File, arch nn.Architecture, m *checkpoint.Model, files fs.FS) error {
-	var merged sentence.Merged
+	merged := sentence.Merged{RowCode: rowCode()}
 	var err error
 	merged.Tensors, err = Merge(m, saved.LoRA, arch.TensorName)
 	if err != nil {

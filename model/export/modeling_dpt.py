@@ -8,6 +8,7 @@ It also holds a probe: results of dpt that the tokenizer and the model must repr
 """
 
 import copy
+import ctypes
 import datetime
 import decimal
 import functools
@@ -141,7 +142,7 @@ def find_field(value: Any, name: str) -> Any:
 
 def is_widened(value: float) -> bool:
     """Reports whether a number looks like a float32 that has gained digits, such as 3.799999952316284."""
-    return len(decimal.Decimal(repr(value)).as_tuple().digits) > 14 and torch.tensor(value).item() == value
+    return len(decimal.Decimal(repr(value)).as_tuple().digits) > 14 and ctypes.c_float(value).value == value
 
 
 def cell_text(value: Any, name: str) -> str:
@@ -155,12 +156,27 @@ def cell_text(value: Any, name: str) -> str:
     return "" if value is None else str(value)
 
 
-def field_text(row, name):
+def field_text(row: Mapping[Any, Any], name: str, separator: str = ", ") -> str:
     value = find_field(row, name)
     items = [plain(item) for item in value] if isinstance(value, list) else [value]
     if any(item is MISSING for item in items):
         raise ValueError(f"The field {name!r} is missing or ambiguous. The row has {list(row)}.")
-    return ", ".join(cell_text(item, name) for item in items)
+    return separator.join(cell_text(item, name) for item in items)
+
+
+def fill_template(template: str, row: Mapping[Any, Any], separator: str) -> tuple[str, list[range]]:
+    """Returns the text of a row and the span of each field."""
+    text, spans = "", []
+    for brace, name, literal in re.findall(r"(\{\{|\}\})|\{([^{}]+)\}|([^{}]+)", template):
+        text += brace[:1] + literal
+        if name:
+            value = field_text(row, name, separator)
+            spans.append(range(len(text), len(text) + len(value)))
+            text += value
+    return text, spans
+
+
+# Tasks and collections of rows. The cards of merged models quote the section above, so it needs no PyTorch.
 
 
 def optional_field(row: Mapping[Any, Any], name: str) -> Any:
@@ -323,18 +339,6 @@ def is_source(row, task):
 
 
 # Inputs. A span is a range of characters or of tokens.
-
-
-def fill_template(template, row):
-    """Returns the text of a row and the span of each field."""
-    text, spans = "", []
-    for brace, name, literal in re.findall(r"(\{\{|\}\})|\{([^{}]+)\}|([^{}]+)", template):
-        text += brace[:1] + literal
-        if name:
-            value = field_text(row, name)
-            spans.append(range(len(text), len(text) + len(value)))
-            text += value
-    return text, spans
 
 
 def shift(spans, offset):
@@ -542,7 +546,7 @@ class DptTokenizer:
             return user_message(row, task), []
         if preprocess := PREPROCESSORS.get(task["rules"]):
             row = preprocess(only(split_questions(row, task)), self.inputs["template"])
-        text, fields = fill_template(task["source"], row)
+        text, fields = fill_template(task["source"], row, task["list_separator"])
         return text, [] if task["truncates_end"] else fields
 
     def token_ids(self, text):
@@ -888,6 +892,8 @@ class DptPreTrainedModel(transformers.PreTrainedModel):
     @classmethod
     def check_probe(cls, model, config, path, dtype):
         probe = config.probe
+        if probe["source"] is None:  # The job was still running.
+            return
         padded = {"input_ids": [probe["source"] + [0]], "attention_mask": [[1] * len(probe["source"]) + [0]]}
         inputs = {name: torch.tensor(values, device=model.device) for name, values in padded.items()}
         losses = cls.probe_losses(model, inputs, probe).cpu()

@@ -58,6 +58,8 @@ type task struct {
 	Labels       []string `json:"labels"`
 	Targets      []string `json:"targets"`
 
+	ListSeparator string `json:"list_separator"`
+
 	// Messages is the field of a conversation, to whose last message the AppendedFields are added.
 	Messages       string   `json:"messages"`
 	AppendedFields []string `json:"appended_fields"`
@@ -158,6 +160,7 @@ func describeInputs(file adapter.File, tok tokenizer.Tokenizer) (inputs, error) 
 			Rules:          t.Config().Rules,
 			Labels:         t.LabelNames(),
 			Targets:        t.Labels(template),
+			ListSeparator:  t.ListSeparator(),
 			Messages:       t.Config().Messages,
 			AppendedFields: t.Config().AppendedFields(),
 		})

@@ -23,7 +23,7 @@ func wordingsOf(saved adapter.File) (list []wording) {
 	for _, task := range tasks {
 		source := cmp.Or(task.Config().Templates[name].Source, task.Config().Source)
 		fields, _ := task.Fields(name)
-		if len(fields) != 1 || source != "{"+fields[0]+"}" {
+		if len(fields) != 1 || source != "{"+fields[0]+"}" || task.Config().ListSeparator != "" {
 			list = append(list, wording{task, source, fields})
 		}
 	}

@@ -31,6 +31,7 @@ type Merged struct {
 	Config         map[string]any // Config is the content of config.json.
 	Tokenizer      tokenizer.Tokenizer
 	TokenizerFiles map[string][]byte
+	RowCode        string // RowCode is the Python that defines fill_template for the model card.
 }
 
 // Export writes a classifier to dir as a model of sentence-transformers, whose embedding is the
@@ -61,7 +62,7 @@ func Export(dir string, saved adapter.File, arch nn.Architecture, ckpt *checkpoi
 	}
 	extra := map[string][]byte{encoderFile: encode(encoder)}
 
-	extra["README.md"], err = card(tasks[0], templateName, merged.Tokenizer, window)
+	extra["README.md"], err = card(tasks[0], templateName, merged, window)
 	if err != nil {
 		return err
 	}
@@ -166,18 +167,18 @@ var cardTemplate string
 
 // card returns a model card. internal/dev/scripts/parity/check_export.py compares its code with dpt
 // predict. window is the result of adapter.WindowLength.
-func card(task dataset.Task, name dataset.Template, tok tokenizer.Tokenizer, window int) ([]byte, error) {
+func card(task dataset.Task, name dataset.Template, merged Merged, window int) ([]byte, error) {
 	source := cmp.Or(task.Config().Templates[name].Source, task.Config().Source)
 	data := map[string]any{
 		"Task": format.Markdown(task.Name()), "MultiLabel": task.MultiLabel(), "First": strconv.Quote(source),
-		"Window": window,
+		"Window": window, "Separator": strconv.Quote(task.ListSeparator()), "RowCode": merged.RowCode,
 	}
 	fields, err := task.Fields(name)
 	if err != nil {
 		return nil, err
 	}
 
-	if len(fields) == 2 && tokenizer.SeparatesPairs(tok) && !task.TruncatesEnd(name) {
+	if len(fields) == 2 && tokenizer.SeparatesPairs(merged.Tokenizer) && !task.TruncatesEnd(name) {
 		parts := strings.SplitAfterN(source, "{"+fields[0]+"}", 2)
 		second := strings.TrimLeftFunc(strings.Join(parts[1:], ""), unicode.IsSpace)
 		data["First"] = strconv.Quote(parts[0])

@@ -142,6 +142,8 @@ func TestMergedModelsCardFormatsItsInputs(t *testing.T) {
 	cmdtest.MustRun(t, nil, "export", "run", "--format", "merged", "--out", "merged")
 
 	card := string(testutil.ReadFile(t, "merged", "README.md"))
-	assert.Contains(t, card, `text = "say \"{{q.1}}\": {0}".format(row["q.1"])`)
+	assert.Contains(t, card, `text, _ = fill_template("say \"{{q.1}}\": {q.1}", row, ", ")`)
+	assert.Contains(t, card, "\ndef fill_template(")
+	assert.NotContains(t, card, "torch")
 	assert.Contains(t, card, "max_new_tokens=7,")
 }
