@@ -16,15 +16,15 @@ func Overview(dir string, after, through int64, limit int) ([]*coordpb.JobStep, 
 }
 
 // Thin returns up to limit of the steps, and at least the first and the last. An even sample would miss most
-// spikes, so it keeps the largest loss and gradient norm of each stretch. The step before each stays too: it
-// stands for the omitted ones in a moving average, where the spike then counts as one step.
+// spikes, so it keeps the largest loss and gradient norm of each stretch, beside its end. The step before each
+// stays too: it stands for the omitted ones in a moving average, where the spike then counts as one step.
 func Thin(steps []*coordpb.JobStep, limit int) []*coordpb.JobStep {
 	last := len(steps) - 1
 	if last < max(limit, 2) {
 		return steps
 	}
 
-	const ends, perStretch = 2, 4
+	const ends, perStretch = 2, 5
 	stretches := int64(max(0, limit-ends) / perStretch)
 	span := steps[last].Step - steps[0].Step + 1
 	stretchOf := func(i int) int64 { return (steps[i].Step - steps[0].Step) * stretches / span }
@@ -40,7 +40,7 @@ func Thin(steps []*coordpb.JobStep, limit int) []*coordpb.JobStep {
 				norm = i
 			}
 		}
-		kept = append(kept, loss-1, loss, norm-1, norm)
+		kept = append(kept, loss-1, loss, norm-1, norm, i-1)
 	}
 
 	slices.Sort(kept)
