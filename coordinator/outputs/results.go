@@ -26,6 +26,7 @@ type result struct {
 	blob       ids.Blob        // The zero value if the state is inline.
 	evaluation *fsm.Evaluation // Nil if the state was not evaluated.
 	scores     scores          // Those of the whole job.
+	interim    bool            // Whether the job is still running.
 }
 
 // resultsOf returns the state with the best evaluation, or the last state if there is none, and the
@@ -43,15 +44,16 @@ func resultsOf(m *fsm.Machine) (best, last result) {
 // refreshAdapter writes the best adapter so far and job.json, if they are out of date. Without
 // evaluations, it writes the latest adapter when the recorder starts and stops. Missing blobs are
 // retried on the next call. Fine-tuned models are large and are written only at the end.
-func (r *recorder) refreshAdapter() error {
+func (r *recorder) refreshAdapter(running bool) error {
 	var best result
 	found := r.view(func(m *fsm.Machine) { best, _ = resultsOf(m) })
+	best.interim = running
 	if !found {
 		return ErrSuperseded
 	}
 
 	due := best.evaluation != nil || r.writer.adapterStep < 0 || r.stopped != nil
-	upToDate := best.step == r.writer.adapterStep
+	upToDate := best.step == r.writer.adapterStep && (best.interim || !r.writer.interim)
 	if r.job.Spec.FineTunes() || !due || upToDate || !r.opts.Blobs.Has(best.blob) {
 		return nil
 	}
@@ -118,7 +120,7 @@ func (r *recorder) replaceResults(write func() error) error {
 
 // export writes a local state as the job's best or final result.
 func (r *recorder) export(from result, final bool) error {
-	e := job.Export{Dir: r.opts.Dir, Step: from.step, Final: final}
+	e := job.Export{Dir: r.opts.Dir, Step: from.step, Final: final, Interim: from.interim}
 	var errParams, err error
 	e.Params, errParams = r.opts.Blobs.Params(from.state, from.blob, r.job.Spec.Parameters)
 	e.Facts, err = from.scores.facts(r.job.Spec, r.job.EvalOverlap, from.step)
@@ -128,6 +130,7 @@ func (r *recorder) export(from result, final bool) error {
 	}
 	if err == nil && !final {
 		r.writer.adapterStep = from.step
+		r.writer.interim = from.interim
 	}
 
 	return err

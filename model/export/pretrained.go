@@ -46,6 +46,9 @@ type Pretrained struct {
 	// TokenizerFiles is the result of [export.TokenizerFiles]. It may be nil if OpenModel is.
 	TokenizerFiles map[string][]byte
 	Facts          []adapter.Fact // Facts are listed in the model card.
+	// Interim limits the probe to the tokenizer. Running the model takes seconds, which would exceed the
+	// steps between two best states of a short job.
+	Interim bool
 }
 
 // NeedsModel reports whether Python cannot load an adapter unless [WritePretrained] reads the base model.

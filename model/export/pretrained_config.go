@@ -111,8 +111,11 @@ func newPretrainedConfig(a Pretrained, ckpt *checkpoint.Model) (*pretrainedConfi
 		return nil, err
 	}
 
-	c.Probe, err = runProbe(file, a.Tokenizer, arch, ckpt)
-	return c, err
+	c.Probe = probe{Text: probeText, Tokens: a.Tokenizer.Encode(probeText)}
+	if a.Interim {
+		return c, nil
+	}
+	return c, c.Probe.run(file, a.Tokenizer, arch, ckpt)
 }
 
 // modelType returns the model_type of an adapter's config. Transformers asks the user to trust the

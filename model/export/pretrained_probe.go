@@ -16,7 +16,7 @@ import (
 // probeText has capitals, accents and Chinese characters, which a tokenizer's options affect.
 const probeText = "The Café opens at 9:30, doesn't it? 你好"
 
-// The probe is short, because a coordinator computes it for each new best adapter.
+// The probe is short, because every job computes it when it ends.
 const probeSourceLength, probeTargetLength, probePromptLength = 6, 2, 2
 
 // probe holds results that the module must reproduce when it loads.
@@ -24,7 +24,7 @@ type probe struct {
 	Text   string  `json:"text"`
 	Tokens []int32 `json:"tokens"` // Tokens is the encoding of Text, without special tokens.
 
-	Source  []int32   `json:"source"`
+	Source  []int32   `json:"source"`  // Source is nil if the model has not been run.
 	Targets [][]int32 `json:"targets"` // Targets is nil for a head.
 	// PromptLength is how many vectors of an input prompt the probe uses, unless there is a head. The
 	// paper's 100 would multiply its cost.
@@ -36,9 +36,8 @@ type probe struct {
 	Features []float32 `json:"features"`
 }
 
-// runProbe runs the model in float32 without loading it, so it needs little memory.
-func runProbe(file adapter.File, tok tokenizer.Tokenizer, arch nn.Architecture, ckpt *checkpoint.Model) (probe, error) {
-	p := probe{Text: probeText, Tokens: tok.Encode(probeText)}
+// run adds the model's results. It runs that in float32 without loading it, so it needs little memory.
+func (p *probe) run(file adapter.File, tok tokenizer.Tokenizer, arch nn.Architecture, ckpt *checkpoint.Model) error {
 	p.Source = tokenizer.EncodeTruncated(tok, probeText, probeSourceLength)
 	if file.Head == nil {
 		end := []int32{tok.EOSID()}
@@ -53,12 +52,12 @@ func runProbe(file adapter.File, tok tokenizer.Tokenizer, arch nn.Architecture, 
 	defer eng.Close()
 	network, err := nn.New(eng, arch, ckpt, nn.Options{NoAbsorption: true})
 	if err != nil {
-		return p, fmt.Errorf("load the model for the probe: %w", err)
+		return fmt.Errorf("load the model for the probe: %w", err)
 	}
 
 	replies, err := network.Infer([]nn.Query{{Adapter: file.Weights(), Source: p.Source, Targets: p.Targets}})
 	if err := cmp.Or(eng.Err(), err); err != nil {
-		return p, fmt.Errorf("run the probe: %w", err)
+		return fmt.Errorf("run the probe: %w", err)
 	}
 
 	notFinite := func(x float64) bool { return math.IsNaN(x) || math.IsInf(x, 0) }
@@ -68,5 +67,5 @@ func runProbe(file adapter.File, tok tokenizer.Tokenizer, arch nn.Architecture, 
 			p.Features = append(p.Features, float32(x))
 		}
 	}
-	return p, nil
+	return nil
 }

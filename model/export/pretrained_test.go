@@ -65,6 +65,16 @@ func TestProbeMatchesTheLoadedModel(t *testing.T) {
 	}
 }
 
+func TestInterimProbeHasOnlyTheTokens(t *testing.T) {
+	a := perLayer(t, testdata+"v10")
+	a.Interim = true
+	dir := t.TempDir()
+	require.NoError(t, WritePretrained(dir, a))
+	var c pretrainedConfig
+	require.NoError(t, json.Unmarshal(testutil.ReadFile(t, dir, ConfigFile), &c))
+	assert.Equal(t, probe{Text: probeText, Tokens: a.Tokenizer.Encode(probeText)}, c.Probe)
+}
+
 func TestStreamedModelHoldsNoLinearLayers(t *testing.T) {
 	ckpt, err := checkpoint.OpenModel("../tiny/data")
 	require.NoError(t, err)
