@@ -75,7 +75,7 @@ def sweep(program: pathlib.Path, data: pathlib.Path) -> Rows:
         shutil.rmtree("sweep", ignore_errors=True)
         seeds = ",".join(map(str, range(1, runs + 1)))
         return measure.once([program, "sweep", "--preset=fewshot", run.BASE, f"--data={data}/superglue", "--task=cb",
-                             "--method=dpt", "--shots=16", f"--seed={seeds}", "--gpus=1", "--out=sweep"]).seconds
+                             "--method=dpt", "--shots=16", f"--seeds={seeds}", "--gpus=1", "--out=sweep"]).seconds
 
     further = (seconds(1 + SWEEP_RUNS) - seconds(1)) / SWEEP_RUNS
     yield ["A further run of `--preset fewshot`, T5-Base, CB", f"{1e3 * further:,.0f}", "", "", ""]
