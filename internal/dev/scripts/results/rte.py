@@ -7,7 +7,6 @@ A run takes many hours, and may be resumed several times. CPU_SECONDS is the sum
 """
 
 import json
-import statistics
 import sys
 from pathlib import Path
 
@@ -52,12 +51,6 @@ def collect(run, commit, cpu_seconds):
 
 def read_runs():
     return [json.loads(path.read_text()) for path in sorted(RESULTS.glob("*.json"))]
-
-
-def mean_best_accuracy(method):
-    """Returns the best accuracy of a method's runs, averaged over the seeds."""
-    runs = [run for run in read_runs() if run["method"] == method]
-    return statistics.mean(max(e["accuracy"] for e in run["evaluations"]) for run in runs)
 
 
 def table(runs):

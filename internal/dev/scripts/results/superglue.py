@@ -14,7 +14,7 @@ import sys
 from pathlib import Path
 from statistics import mean, stdev
 
-from results import experiments, rte, store
+from results import experiments, store
 import sections
 
 ROOT = Path(__file__).resolve().parents[4]
@@ -177,20 +177,6 @@ def costs():
     ]
 
 
-def headline():
-    """Shows the rows of scores that the README has room for, and every task that has run with the paper's recipe."""
-    header, rows = scores()
-    names = {"Majority class": "Majority class", "Untuned model": "Untuned model", "Paper: DPT": "The paper",
-             "DPT, best step": "Defaults, best step", "DPT, last step": "Defaults, last step"}
-    rows = [[names[row[0]], *row[1:-1]] for row in rows if row[0] in names]
-
-    papers_recipe = {task: average("paper", task, best) for task in TASKS if load(f"paper-{task}-*")}
-    papers_recipe["rte"] = rte.mean_best_accuracy("dpt")
-    rows.append(["Paper's settings, best step",
-                 *(f"{papers_recipe[task]:.1f}" if task in papers_recipe else "" for task in TASKS), ""])
-    return header[:-1], rows
-
-
 def paper_recipe():
     """Shows the paper's recipe on T5-Small."""
     def row(system, method, task):
@@ -292,7 +278,7 @@ def plot():
 
 
 def render():
-    for table in scores, costs, headline, paper_recipe, few_shot, base, large:
+    for table in scores, costs, paper_recipe, few_shot, base, large:
         sections.write_table(table.__name__, *table())
     plot()
 
