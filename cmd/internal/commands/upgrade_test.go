@@ -33,7 +33,7 @@ import (
 func inEachRelease(t *testing.T, test func(t *testing.T)) {
 	archives, err := filepath.Glob("testdata/release-*.zip")
 	require.NoError(t, err)
-	require.GreaterOrEqual(t, len(archives), 5, "no archive may be deleted")
+	require.GreaterOrEqual(t, len(archives), 6, "no archive may be deleted")
 	for _, archive := range archives {
 		t.Run(strings.TrimSuffix(filepath.Base(archive), ".zip"), func(t *testing.T) {
 			enterArchive(t, archive)
@@ -280,7 +280,7 @@ func TestUpgradeResumesReplicas(t *testing.T) {
 
 // The new disk must get the run's recorded settings, and not those of a new job.
 func TestUpgradedReplicaLosesItsDisk(t *testing.T) {
-	for _, release := range []string{"0.11", "0.12"} {
+	for _, release := range []string{"0.11", "0.12", "0.13"} {
 		t.Run(release, func(t *testing.T) {
 			if release != "0.11" { // Its defaults differ more, so it is the stricter case.
 				testutil.Extended(t)
