@@ -4,6 +4,7 @@ The libraries are imported where they are used, because a process must hold only
 """
 
 import os
+import pathlib
 import sys
 from collections.abc import Callable, Sequence
 from typing import Any
@@ -61,7 +62,9 @@ def load(name: str) -> Any:
     import transformers
 
     kind = {SMOLLM: "AutoModelForCausalLM", MINILM: "AutoModel"}.get(name, "AutoModelForSeq2SeqLM")
-    return getattr(transformers, kind).from_pretrained(local(name), dtype=pytorch().bfloat16).eval()
+    has_bf16 = "bf16" in pathlib.Path("/proc/cpuinfo").read_text()  # Without such instructions, it is far slower.
+    dtype = pytorch().bfloat16 if has_bf16 else pytorch().float32
+    return getattr(transformers, kind).from_pretrained(local(name), dtype=dtype).eval()
 
 
 def ct2_directory(name: str) -> str:
@@ -102,7 +105,7 @@ def hf_rank(rows: Sequence[tuple[str, list[str]]], prompt_length: int) -> Work:
         targets = [encoding.ids for encoding in encoder.encode_batch_fast(candidates)]
         shifted = torch.tensor([[token for target in targets for token in [0, *target[:-1]]]])
         owner = torch.tensor([i for i, target in enumerate(targets) for _ in target])
-        mask = torch.where((owner[:, None] == owner[None]).tril(), 0, -1e9).to(torch.bfloat16)[None, None]
+        mask = torch.where((owner[:, None] == owner[None]).tril(), 0, -1e9).to(model.dtype)[None, None]
         logits = model(encoder_outputs=(memory,), decoder_input_ids=shifted, decoder_attention_mask=mask,
                        use_cache=False).logits
         labels = torch.tensor([token for target in targets for token in target])
