@@ -232,7 +232,7 @@ func TestIntervalsCover(t *testing.T) {
 				line += fmt.Sprintf(" %s %d/%d", name, covering[name], printed[name])
 				if printed[name] >= samples/4 { // Fewer cannot tell 90% from 95%.
 					tested[name] = true
-					assert.GreaterOrEqual(t, 10*covering[name], 9*printed[name], "%s, %d units, %s", c.name, units, name)
+					assert.GreaterOrEqual(t, 10*covering[name], 9*printed[name], line)
 				}
 			}
 			t.Log(line)
@@ -254,7 +254,8 @@ func intervalsOf(t *testing.T, truePositives, falseNegatives, trueNegatives int)
 
 func TestRareClassesWidenOrWithholdAnInterval(t *testing.T) {
 	rare := intervalsOf(t, 5, 0, 195)
-	assert.InDelta(t, 47.8, rare.Ends["f1"][0], 3, "Clopper and Pearson's recall of 5 in 5")
+	const resamplingError = 1.34 // This is the standard error of that quantile in 2,000 resamples.
+	assert.InDelta(t, 47.8, rare.Ends["f1"][0], 3*resamplingError, "Clopper and Pearson's recall of 5 in 5")
 	assert.Equal(t, "no interval: a class has fewer than 10 rows", rare.Describe("f1_macro"))
 	assert.Regexp(t, `^95% interval 98\.\d to 100\.0$`, rare.Describe("accuracy"))
 

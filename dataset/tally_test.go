@@ -60,7 +60,8 @@ func TestWeightsAreScoredLikeRepeatedRows(t *testing.T) {
 		want, err := repeated.Score(repeatedPredictions)
 		require.NoError(t, err)
 		for i, m := range tally {
-			assert.InDelta(t, want[i].Value, m.pooling.score(m.sum(make([]fraction, len(m.terms)), weights)), 1e-9, m.Name)
+			sums := m.sum(make([]fraction, len(m.terms)), weights)
+			assert.InDelta(t, want[i].Value, m.pooling.score(sums), 1e-9, m.Name)
 		}
 	}
 }

@@ -136,7 +136,8 @@ func TestGainWithoutExactMatches(t *testing.T) {
 	scores := func(f1 float64) dataset.Metrics { return dataset.Metrics{{Name: "em"}, {Name: "f1", Value: f1}} }
 	for f1, want := range map[float64]string{40: "", 10: "Warning: the best f1 does not beat the untuned model."} {
 		var text strings.Builder
-		warnIfNoGain(&text, jobview.Scores{Metrics: scores(f1)}, []jobview.Scores{{Name: "untuned model", Metrics: scores(14)}},
+		warnIfNoGain(&text, jobview.Scores{Metrics: scores(f1)},
+			[]jobview.Scores{{Name: "untuned model", Metrics: scores(14)}},
 			&outputs.Outcome{}, true)
 		got, _, _ := strings.Cut(text.String(), "\n")
 		assert.Equalf(t, want, got, "F1 %v", f1)
@@ -147,7 +148,8 @@ func TestEarlyStopDoesNotSuggestMoreSteps(t *testing.T) {
 	scores := dataset.Metrics{{Name: "f1", Value: 10}}
 	baselines := []jobview.Scores{{Name: "untuned model", Metrics: scores}}
 	var text strings.Builder
-	warnIfNoGain(&text, jobview.Scores{Metrics: scores}, baselines, &outputs.Outcome{Run: run.Run{StoppedEarly: "stopped early"}}, true)
+	warnIfNoGain(&text, jobview.Scores{Metrics: scores},
+		baselines, &outputs.Outcome{Run: run.Run{StoppedEarly: "stopped early"}}, true)
 
 	assert.Contains(t, text.String(), "Try more examples")
 	assert.NotContains(t, text.String(), "--steps")

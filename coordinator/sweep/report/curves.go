@@ -72,7 +72,8 @@ func curveOf(c *cell, value func(*finishedRun, outputs.EvalLine) float64) (point
 
 	for _, step := range slices.Sorted(maps.Keys(byStep)) {
 		if s := byStep[step]; len(s) == len(c.runs) {
-			points = append(points, point{x: float64(step), y: stat.Mean(s, nil), low: slices.Min(s), high: slices.Max(s)})
+			mean := stat.Mean(s, nil)
+			points = append(points, point{x: float64(step), y: mean, low: slices.Min(s), high: slices.Max(s)})
 		}
 	}
 	if len(points) < 2 {

@@ -191,7 +191,8 @@ func (g *grid) records() [][]string {
 					test := r.cells[testCol].scores()
 					record := []string{
 						model.name, r.label(), c.spec().Task, col.metric, strconv.Itoa(len(s)),
-						exact(stat.Mean(s, nil)), exact(stat.StdDev(s, nil)), exact(slices.Min(s)), exact(slices.Max(s)),
+						exact(stat.Mean(s, nil)), exact(stat.StdDev(s, nil)),
+						exact(slices.Min(s)), exact(slices.Max(s)),
 						exact(b.trivial.score(col)), exact(b.untuned.score(col)),
 						strconv.Itoa(b.untuned.scores[col].examples),
 						exact(b.initial[r.settings["init_digest"]].score(col)),
