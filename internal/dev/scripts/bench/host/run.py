@@ -114,8 +114,9 @@ def measure(program: pathlib.Path, job: Job, data: pathlib.Path) -> dict[str, fl
 def rows_of(job: Job, programs: list[pathlib.Path], data: pathlib.Path, rounds: int) -> list[list[str]]:
     """Lets the programs take turns, and keeps each one's round with the shortest wait."""
     results = zip(*([measure(program, job, data) for program in programs] for _ in range(rounds)))
+    shortest = (min(runs, key=lambda run: run["idle_cpu"]) for runs in results)
     return [[job.title, f"{1e3 * best['idle_cpu']:,.1f}", f"{1e3 * best['cpu']:,.1f}", f"{best['launches']:,.0f}",
-             f"{best['bytes'] / 1e6:,.1f}"] for best in (min(runs, key=lambda run: run["idle_cpu"]) for runs in results)]
+             f"{best['bytes'] / 1e6:,.1f}"] for best in shortest]
 
 
 def parser(doc: str, jobs: Iterable[str]) -> argparse.ArgumentParser:
