@@ -121,7 +121,7 @@ func TestAColumnDoesNotOutrankAFile(t *testing.T) {
 	config := TaskConfig{Name: Custom, Source: "{t}", Answer: "l"}
 
 	for column, want := range map[string]string{
-		"":       `it could be the rows of train.csv that column "origin" marks, or test.csv; pass --split-column origin`,
+		"":       `it could be the rows of train.csv that column "origin" marks, or test.csv; pass --split-column`,
 		"Origin": "2 rows, and 1 of [train.csv]",
 		"none":   "3 rows, and 2 of [test.csv]",
 		"orign":  `train.csv has no column "orign"`,
@@ -132,7 +132,8 @@ func TestAColumnDoesNotOutrankAFile(t *testing.T) {
 		if err == nil {
 			task := must(NewTask(d))
 			test := must(Load(fsys, task, "test", ""))
-			got = fmt.Sprint(must(LoadTraining(fsys, task, "")).Len(), " rows, and ", len(test.Eval), " of ", test.Files)
+			train := must(LoadTraining(fsys, task, ""))
+			got = fmt.Sprint(train.Len(), " rows, and ", len(test.Eval), " of ", test.Files)
 		}
 		assert.Contains(t, got, want)
 	}

@@ -71,16 +71,10 @@ func (t Task) InData(fsys fs.FS, file, column string) (Task, error) {
 	defer done()
 	found := search{&s, in, dir}
 
-	// A document of several tables is divided by those, apart from its training table.
-	known, _ := found.knownFiles(splitTest)
-	marks := new(splitMarks)
-	if known != nil && (!s.hasTables(in, known[0]) || s.holdsSplit(in, known[0], splitTrain)) {
-		r, files := found.markReader(known, splitTrain)
-		marks = r.marks
-		// Unread rows may be of any split. A directory's training file need not suit the task at all.
-		if err := r.readFiles(files); err != nil && (file != "" || len(marks.columns) > 0) {
-			return t, err
-		}
+	known, role := found.knownFiles(splitTest)
+	marks, err := found.readKnownMarks(known)
+	if err != nil {
+		return t, err
 	}
 
 	if s.SplitColumn != "" {
@@ -93,9 +87,26 @@ func (t Task) InData(fsys fs.FS, file, column string) (Task, error) {
 	default: // The column of a task config describes other files than this one.
 		s.SplitColumn = ""
 		s.marked, err = marks.findToScore()
+		if s.marked == nil && err == nil && role == "" {
+			err = marks.checkUnmarked()
+		}
 	}
 	s.Holdout = s.Holdout && (s.marked == nil || !s.marked.splits[splitVal])
 	return Task{&s}, err
+}
+
+// readKnownMarks returns the marks of the known files, which may be nil.
+func (s search) readKnownMarks(known []string) (*splitMarks, error) {
+	// A document of several tables is divided by those, apart from its training table.
+	if known == nil || s.hasTables(s.fsys, known[0]) && !s.holdsSplit(s.fsys, known[0], splitTrain) {
+		return new(splitMarks), nil
+	}
+
+	r, files := s.markReader(known, splitTrain)
+	if s.namedFile == "" && s.SplitColumn == "" && !r.marks.hasHints {
+		return r.marks, nil // A directory's training file may be large, and need not suit the task at all.
+	}
+	return r.marks, r.readFiles(files) // After an error, the unread rows may be of any split.
 }
 
 // markReader returns a reader that only records the marks of the files, which store a split's table if
@@ -136,7 +147,8 @@ func (s search) checkColumnBeside(known []string) error {
 	for _, split := range []string{splitVal, splitTest} {
 		found, _ := s.candidates(split) // A missing split has no column.
 		for _, c := range found {
-			if r, files := s.markReader(c.files, split); r.readFiles(files) == nil && r.marks.named(s.SplitColumn) != nil {
+			r, files := s.markReader(c.files, split)
+			if r.readFiles(files) == nil && r.marks.named(s.SplitColumn) != nil {
 				return nil
 			}
 		}

@@ -101,7 +101,8 @@ func TestEncoderOnlyFitsHeadForManySmallClasses(t *testing.T) {
 func TestInputPrefix(t *testing.T) {
 	const snapshot = "cache/models--intfloat--e5-base-v2/snapshots/0123456789012345678901234567890123456789"
 	trained := func(source, label string) *job.SavedTask {
-		return &job.SavedTask{Name: dataset.Custom, Source: source, Answer: "label", Classes: []dataset.Label{{Data: label}}}
+		classes := []dataset.Label{{Data: label}}
+		return &job.SavedTask{Name: dataset.Custom, Source: source, Answer: "label", Classes: classes}
 	}
 	for name, c := range map[string]struct {
 		model   string

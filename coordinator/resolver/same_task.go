@@ -46,7 +46,8 @@ func (l Loader) checkInheritance(r *Resolved, trained, ofModel *job.SavedTask) e
 	case trained == nil:
 		if ofModel != nil && ofModel.Source != "" && ofModel.Source != config.Source && !l.OnlyReads {
 			l.logger().Warn("the model was trained on these columns in another format, which a new job does not "+
-				"inherit; pass --source-prefix or a task config to keep it", "trained", ofModel.Source, "source", config.Source)
+				"inherit; pass --source-prefix or a task config to keep it",
+				"trained", ofModel.Source, "source", config.Source)
 		}
 		return nil
 	case trained.Is(config):
@@ -59,8 +60,9 @@ func (l Loader) checkInheritance(r *Resolved, trained, ofModel *job.SavedTask) e
 		prefix, _ = dataset.WordedLike(trained.Source, config.Source)
 	}
 	if !strings.HasPrefix(config.Source, prefix) {
-		return &job.SettingError{Name: "source-prefix", Found: "missing", Want: fmt.Sprintf(`%q if the initial adapter's `+
-			`task continues with other columns or labels, or else the new task's prefix, which may be ""`, prefix)}
+		want := fmt.Sprintf(`%q if the initial adapter's task continues with other columns or labels, or else the `+
+			`new task's prefix, which may be ""`, prefix)
+		return &job.SettingError{Name: "source-prefix", Found: "missing", Want: want}
 	}
 	if trained.Source != "" {
 		l.logger().Info("the initial adapter was trained on another task, so its input format is not inherited")

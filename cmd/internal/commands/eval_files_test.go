@@ -47,6 +47,7 @@ func TestEvalScoresAndNamesTheFileThatWasMeant(t *testing.T) {
 	cmdtest.WriteFile(t, ".", "parts/test.csv", "q,a,split\nf,x,test\n")
 	cmdtest.WriteFile(t, ".", "mixed_test.csv", "q,a,fold\nd,x,val\ne,x,test\n")
 	cmdtest.WriteFile(t, ".", "left/train.csv", "q,a,origin\nd,x,train\ne,x,test\n")
+	cmdtest.WriteFile(t, ".", "fit.csv", "q,a,phase\nd,x,fit\ne,x,test\nf,x,test\n")
 	cmdtest.WriteFile(t, ".", "typo.csv", "q,a,split\nd,x,train\ne,x,tset\n")
 	cmdtest.WriteFile(t, ".", "marked.csv",
 		"q,a,phase\na,x,train\nb,y,train\nc,x,train\nd,x,val\ne,x,test\nf,y,test\n")
@@ -113,6 +114,7 @@ func TestEvalScoresAndNamesTheFileThatWasMeant(t *testing.T) {
 		"single.csv --split test":                     "single.csv does not mark that split",
 		"seen.csv --split test":                       "seen.csv does not mark that split",
 		"used.csv --split test":                       "used.csv does not mark that split",
+		"fit.csv --split test":                        `column "phase" is the string "fit"`,
 		"typo.csv --split test":                       "or pass --split-column none",
 		"other/rows.csv --split test":                 "could be other/rows.csv, or other/test.csv",
 		"alone/rows.csv --split val":                  "rows.csv does not mark that split",

@@ -107,7 +107,8 @@ func TestOnlyTheSameTaskInheritsAFormat(t *testing.T) {
 	t.Chdir(t.TempDir())
 	cmdtest.WriteFile(t, ".", "rows.csv", "body,title,question,reply\nlamp,on,is the lamp in the hall on,no\n")
 	cmdtest.WriteFile(t, ".", "formatted.csv", "body,title\ntitle: lamp,on\n")
-	const titles, questions = " --text-column body --target-column title", " --text-column question --target-column reply"
+	const titles = " --text-column body --target-column title"
+	const questions = " --text-column question --target-column reply"
 	cmdtest.MustRun(t, nil, append(strings.Fields("train --data rows.csv --method lora --steps 1 --batch-size 1 "+
 		"--threads 1 --max-source-length 9 --out first"+titles), "--model", cmdtest.ModelDir,
 		"--source-prefix", "title: ")...)

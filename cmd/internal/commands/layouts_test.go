@@ -18,18 +18,19 @@ import (
 )
 
 // Every command reads the only rows that layouts_rules_test.go allows, or refuses and names the candidates.
-func TestGeneratedLayouts(t *testing.T) { checkLayouts(t, 0, 12) }
+func TestGeneratedLayouts(t *testing.T) { checkLayouts(t, 0, 8) }
 
 func TestManyGeneratedLayouts(t *testing.T) {
 	testutil.Extended(t)
-	checkLayouts(t, 12, 120)
+	checkLayouts(t, 8, 120)
 }
 
 const layoutColumns = " --text-column q --target-column a --max-target-length 2"
 
 func trainOnLayout(t *testing.T, args string) (code int, stderr string) {
 	const job = "train --steps 1 --batch-size 1 --prompt-length 2 --threads 1 --eval-first=false "
-	code, _, stderr = cmdtest.Run(t, nil, append(strings.Fields(job+args+layoutColumns), "--model", cmdtest.ModelDir)...)
+	command := append(strings.Fields(job+args+layoutColumns), "--model", cmdtest.ModelDir)
+	code, _, stderr = cmdtest.Run(t, nil, command...)
 	return code, stderr
 }
 

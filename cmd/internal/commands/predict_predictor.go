@@ -169,8 +169,8 @@ func (p *predictor) parseLine(line []byte, number int) (*pipeline.Input, error) 
 
 	if p.format == "" && !p.warnedOfTab && strings.Contains(text, "\t") {
 		p.warnedOfTab = true
-		cli.DefaultLog().Logger(p.stderr).Warn("a line with a tab is read as one text; for a table, pass --format tsv, "+
-			"or else --format text", "line", number)
+		cli.DefaultLog().Logger(p.stderr).Warn("a line with a tab is read as one text; for a table, pass "+
+			"--format tsv, or else --format text", "line", number)
 	}
 	return p.rowInput(map[string]string{fields[0]: string(line)})
 }

@@ -41,8 +41,8 @@ func (f *Job) bindColumns() {
 
 // BindSplitColumn adds --split-column.
 func BindSplitColumn(g *cli.Group, column *string) {
-	g.String(column, "split-column", "divide the rows into train, val and test by column `NAME`, or by no column if it "+
-		"is "+dataset.NoSplitColumn, cli.NotEmpty).DefaultText("detected")
+	g.String(column, "split-column", "divide the rows into train, val and test by column `NAME`, or by no column "+
+		"if it is "+dataset.NoSplitColumn, cli.NotEmpty).DefaultText("detected")
 }
 
 // oneColumn rejects a second answer column, which would otherwise replace the first.

@@ -31,11 +31,13 @@ type Adapter struct {
 	warnedOfPrefix sync.Once
 }
 
-// query returns the query of an input. It warns once of a client that formats its inputs as the task does again.
+// query returns the query of an input. It warns once if a client sends inputs that it has formatted itself.
 func (a *Adapter) query(in *pipeline.Input, logger *slog.Logger) serving.Query {
 	for _, schema := range a.schemas {
 		if prefix := schema.Task.Prefix(schema.Template); prefix.IsRepeatedIn(in.Source) {
-			a.warnedOfPrefix.Do(func() { logger.Warn(dataset.RepeatedPrefix, "adapter", a.Name, "prefix", string(prefix)) })
+			a.warnedOfPrefix.Do(func() {
+				logger.Warn(dataset.RepeatedPrefix, "adapter", a.Name, "prefix", string(prefix))
+			})
 		}
 	}
 	return in.Query(a.Adapter)
