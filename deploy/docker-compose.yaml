@@ -10,7 +10,7 @@
 name: dpt
 services:
   coordinator:
-    image: dpt:0.13.0
+    image: dpt:0.14.0
     build:
       context: ..
       dockerfile: deploy/image/Dockerfile
@@ -39,7 +39,7 @@ services:
     tmpfs: [/tmp]
     restart: unless-stopped
   worker:
-    image: dpt:0.13.0
+    image: dpt:0.14.0
     # The coordinator's service builds the image.
     pull_policy: never
     depends_on: [coordinator]

@@ -50,7 +50,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: coordinator
-          image: dpt:0.13.0
+          image: dpt:0.14.0
           command:
             - dpt-coord
             - --stay

@@ -10,7 +10,7 @@ import (
 )
 
 // release is the changelog's first version. A build of an untagged commit reports it with "-dev".
-const release = "0.13.0"
+const release = "0.14.0"
 
 // pseudoVersion matches the time and the commit in a version that the toolchain has made up.
 var pseudoVersion = regexp.MustCompile(`\d{14}-([0-9a-f]{12})`)

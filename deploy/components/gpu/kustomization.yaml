@@ -13,7 +13,7 @@ patches:
     patch: |
       - op: replace
         path: /spec/template/spec/containers/0/image
-        value: dpt-gpu:0.13.0
+        value: dpt-gpu:0.14.0
       - op: add
         path: /spec/template/spec/containers/0/resources/limits/nvidia.com~1gpu
         value: 1
