@@ -1,6 +1,7 @@
 package outputs
 
 import (
+	"iter"
 	"slices"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
@@ -15,24 +16,23 @@ func Overview(dir string, after, through int64, limit int) ([]*coordpb.JobStep, 
 	return Thin(StepProtos(lines), limit), err
 }
 
-// Thin returns up to limit of the steps, and at least the first and the last. An even sample would miss most
-// spikes, so it keeps the largest loss and gradient norm of each stretch, beside its end. The step before each
-// stays too: it stands for the omitted ones in a moving average, where the spike then counts as one step.
+// Thin returns up to limit of the steps, and at least the first and the last. Most are evenly spread. Those would
+// miss most spikes, so a quarter of the limit is for the largest loss and gradient norm of each stretch. The step
+// before each stays too: it stands for the omitted ones in a moving average, where the spike then counts as one step.
 func Thin(steps []*coordpb.JobStep, limit int) []*coordpb.JobStep {
-	last := len(steps) - 1
-	if last < max(limit, 2) {
+	if len(steps) <= max(limit, 2) {
 		return steps
 	}
 
-	const ends, perStretch = 2, 5
-	stretches := int64(max(0, limit-ends) / perStretch)
-	span := steps[last].Step - steps[0].Step + 1
-	stretchOf := func(i int) int64 { return (steps[i].Step - steps[0].Step) * stretches / span }
-
-	kept := []int{0, last}
-	for i := 1; i <= last && stretches > 0; {
-		loss, norm := i, i
-		for stretch := stretchOf(i); i <= last && stretchOf(i) == stretch; i++ {
+	const perStretch = 4
+	withSpikes := limit / 4 / perStretch
+	kept := []int{0}
+	for _, end := range stretches(steps, max(1, limit-1-withSpikes*perStretch)) {
+		kept = append(kept, end)
+	}
+	for start, end := range stretches(steps, withSpikes) {
+		loss, norm := start, start
+		for i := start; i <= end; i++ {
 			if steps[i].Loss > steps[loss].Loss {
 				loss = i
 			}
@@ -40,7 +40,7 @@ func Thin(steps []*coordpb.JobStep, limit int) []*coordpb.JobStep {
 				norm = i
 			}
 		}
-		kept = append(kept, loss-1, loss, norm-1, norm, i-1)
+		kept = append(kept, loss-1, loss, norm-1, norm)
 	}
 
 	slices.Sort(kept)
@@ -49,4 +49,23 @@ func Thin(steps []*coordpb.JobStep, limit int) []*coordpb.JobStep {
 		thinned = append(thinned, steps[i])
 	}
 	return thinned
+}
+
+// stretches divides the steps after the first into up to n stretches of equally many step numbers. It yields the
+// first and the last index of each.
+func stretches(steps []*coordpb.JobStep, n int) iter.Seq2[int, int] {
+	last := len(steps) - 1
+	span := steps[last].Step - steps[0].Step + 1
+	stretchOf := func(i int) int64 { return (steps[i].Step - steps[0].Step) * int64(n) / span }
+	return func(yield func(int, int) bool) {
+		for start, end := 1, 1; end <= last && n > 0; end++ {
+			if end < last && stretchOf(end+1) == stretchOf(end) {
+				continue
+			}
+			if !yield(start, end) {
+				return
+			}
+			start = end + 1
+		}
+	}
 }
