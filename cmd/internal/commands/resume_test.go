@@ -81,6 +81,7 @@ func TestRunSurvivesARefusedExtension(t *testing.T) {
 }
 
 func TestRunningJobKeepsEditsAndFollowsEvaluations(t *testing.T) {
+	testutil.Watchdog(t)
 	out := t.TempDir()
 	flags := strings.Fields("--steps 100000 --eval-every 1 --lr 1e-20")
 	p := startProgram(t, []string{"dpt", "train", "--out", out}, tinyJob(t), flags)
@@ -97,8 +98,12 @@ func TestRunningJobKeepsEditsAndFollowsEvaluations(t *testing.T) {
 	// The best adapter is written after the evaluations that chose it, and before any later ones.
 	testutil.Eventually(t, "the best adapter", func() bool { return evaluations() > seen })
 	plantFile(t, out, "adapter/README.md")
-	p.stop()
+	p.stop() // It writes the adapter again, with the model's probe.
+	assert.Contains(t, p.log.String(), "README.md.edited")
+	assert.Equal(t, usersText, string(testutil.ReadFile(t, out, "adapter/README.md.edited")))
 
+	require.NoError(t, os.Remove(filepath.Join(out, "adapter/README.md.edited")))
+	plantFile(t, out, "adapter/README.md")
 	p = startProgram(t, []string{"dpt", "resume", out})
 	testutil.Eventually(t, "the warning", func() bool { return strings.Contains(p.log.String(), "README.md.edited") })
 	p.stop()
