@@ -2,7 +2,8 @@
 //
 //	go run ./internal/dev/changed .github/suite-paths.yml main
 //
-// Uncommitted changes and new files count too. Run it in the root of the checkout.
+// Uncommitted changes and new files count too. If the commit is on another branch, that branch's own
+// changes do not count. Run the command in the root of the checkout.
 package main
 
 import (
@@ -45,7 +46,7 @@ func changedSuites(file, since string) ([]string, error) {
 	var suites []string
 	for _, suite := range slices.Sorted(maps.Keys(patterns)) {
 		paths := pathspecs(patterns[suite])
-		edited, err := git([]string{"diff", "--name-only", "--end-of-options", since}, paths)
+		edited, err := git([]string{"diff", "--name-only", "--merge-base", "--end-of-options", since}, paths)
 		if err != nil {
 			return nil, err
 		}

@@ -48,6 +48,10 @@ func TestChangedSuites(t *testing.T) {
 	assert.Empty(t, changed("HEAD"))
 	assert.Equal(t, []string{"k8s-test"}, changed("HEAD~"), "a committed file")
 
+	run("branch", "ahead")
+	run("switch", "--detach", "HEAD~")
+	assert.Empty(t, changed("ahead"), "the changes of another branch")
+
 	write("internal/dev/make/suites.mk")
 	assert.Subset(t, changed("HEAD"), []string{"race", "gpu-test", "macos"}, "a path that all suites share")
 
