@@ -103,8 +103,8 @@ func expectOnDashboard(t *testing.T, addr, key string, page map[string]float64, 
 	}
 }
 
-// event is the JSON form of a record in TensorBoard's file.
-type event struct {
+// eventRecord is the JSON form of a record in TensorBoard's file.
+type eventRecord struct {
 	Step    int64 `json:",string"`
 	Summary struct {
 		Values []struct {
@@ -115,7 +115,7 @@ type event struct {
 }
 
 // readEvents decodes an event file, whose checksums the tests of package outputs verify.
-func readEvents(t *testing.T, path string) (events []event) {
+func readEvents(t *testing.T, path string) (events []eventRecord) {
 	t.Helper()
 	const header, checksum = 12, 4
 	data, err := os.ReadFile(path)
@@ -127,7 +127,7 @@ func readEvents(t *testing.T, path string) (events []event) {
 		end := header + binary.LittleEndian.Uint64(data)
 		message := eventType.New().Interface()
 		require.NoError(t, proto.Unmarshal(data[header:end], message))
-		var e event
+		var e eventRecord
 		require.NoError(t, json.Unmarshal([]byte(protojson.Format(message)), &e))
 		events = append(events, e)
 		data = data[end+checksum:]
