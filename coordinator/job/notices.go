@@ -87,7 +87,7 @@ func (u *Unwritable) String() string {
 	return "the tokenizer cannot write part of " + u.Share + " of the targets: " + u.Characters
 }
 
-// Limitations returns the facts of a model card that follow from a job's notices. Whoever uses the result
+// Limitations returns the facts of a model card that follow from a job's notices. A user of the result
 // has not seen its log.
 func Limitations(notices []LogRecord) []adapter.Fact {
 	u := FindUnwritable(notices)
