@@ -94,11 +94,27 @@ func (s *Split) Report(predictions []string) *Report {
 		for k := range n { // Space the samples evenly, because files are often sorted by label.
 			i := list[k*len(list)/n]
 			e := s.Eval[i]
-			r.Samples = append(r.Samples, Sample{excerpt(e.Source), excerpt(e.Target), excerpt(predictions[i])})
+			target, prediction := nearDifference(e.Target, predictions[i])
+			r.Samples = append(r.Samples, Sample{excerpt(e.Source), excerpt(target), excerpt(prediction)})
 		}
 	}
 
 	return r
+}
+
+// nearDifference omits the common start of two texts if their excerpts would hide where they differ. A
+// missing bracket is often the last character.
+func nearDifference(target, prediction string) (string, string) {
+	const margin = sampleLength / 4
+	t, p := []rune(target), []rune(prediction)
+	common := 0
+	for common < min(len(t), len(p)) && t[common] == p[common] {
+		common++
+	}
+	if common <= sampleLength-margin || max(len(t), len(p)) <= sampleLength || exactMatch(target, prediction) == 1 {
+		return target, prediction
+	}
+	return "…" + string(t[common-margin:]), "…" + string(p[common-margin:])
 }
 
 func excerpt(text string) string {

@@ -2,6 +2,7 @@ package dataset
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"testing/fstest"
 
@@ -78,4 +79,17 @@ func TestAnyReferenceMakesAnOutputRight(t *testing.T) {
 	r := s.Report([]string{" hello", " hello", "Bye"})
 	assert.Equal(t, 1, r.Wrong)
 	assert.Equal(t, []Sample{{"part", "bye", "Bye"}}, r.WrongSamples())
+}
+
+func TestASampleShowsWhereLongTextsDiffer(t *testing.T) {
+	task, err := Lookup(Pairs)
+	require.NoError(t, err)
+	target := "(" + strings.Repeat("é", 300) + ")"
+	s := &Split{Task: task, Template: DPT, Labeled: true}
+	s.Eval = []Example{{Source: "x", Target: target, Answers: []string{target}}}
+
+	end := "…" + strings.Repeat("é", 50)
+	assert.Equal(t, []Sample{{"x", end + ")", end}}, s.Report([]string{strings.TrimSuffix(target, ")")}).Samples)
+	assert.Equal(t, excerpt(target), s.Report([]string{target}).Samples[0].Target)
+	assert.Equal(t, excerpt(target), s.Report([]string{"(a)"}).Samples[0].Target)
 }
