@@ -78,6 +78,10 @@ func (s *EvalSet) analyze(outputs []*coordpb.Output, texts []string) (a Analysis
 	return a
 }
 
+// maxResampledInFit keeps the intervals of a fit to a fraction of a second, because the leader's event loop
+// waits for them. With more examples, a report or the page of the finished run resamples the tally.
+const maxResampledInFit = 10_000
+
 // AnalyzeFit returns the encoded [Analysis] of a fit's cross-validation. It has no samples, because
 // workers report only counts. For the same reason, its tally cannot be paired with that of another run.
 func (j *Job) AnalyzeFit(s adapter.FitScores) []byte {
@@ -106,6 +110,8 @@ func (j *Job) AnalyzeFit(s adapter.FitScores) []byte {
 	a.Report = *split.Report(predictions)
 	a.Samples = nil
 	a.Tally, _ = split.Tally(predictions) // It fails only without examples.
-	a.Intervals = a.Tally.Intervals()
+	if len(predictions) <= maxResampledInFit {
+		a.Intervals = a.Tally.Intervals()
+	}
 	return a.encode()
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/testutil"
+	"github.com/dptune/dpt/model/adapter"
 )
 
 func TestAnalysisOfText(t *testing.T) {
@@ -43,4 +44,17 @@ func TestAnalysisOfText(t *testing.T) {
 	facts := Limitations(j.Notices)
 	require.Len(t, facts, 1)
 	assert.Contains(t, facts[0].Value, "cannot write part of 25% of the targets: </s>")
+}
+
+func TestALargeFitLeavesItsIntervalsToTheReader(t *testing.T) {
+	task, err := dataset.Lookup("rte")
+	require.NoError(t, err)
+	head := &adapter.HeadConfig{Classes: 2, Fit: &adapter.FitConfig{Examples: 5 * maxResampledInFit}}
+	j := &Job{Tasks: []dataset.Task{task}, Spec: Spec{Head: head, Template: string(dataset.DPT)}}
+
+	for count, hasIntervals := range map[int]bool{20: true, maxResampledInFit + 1: false} {
+		encoded := j.AnalyzeFit(adapter.FitScores{Confusions: []adapter.FitConfusion{{Count: count}}})
+		assert.Equal(t, hasIntervals, ParseAnalysis(encoded).Describe("accuracy") != "", count)
+		assert.Contains(t, string(encoded), `"tally"`, count)
+	}
 }
