@@ -31,6 +31,18 @@ func (m Metrics) Primary() float64 {
 	return m.mean()
 }
 
+// ByTask divides the metrics of a mixture by the tasks that their names start with; see [Tally.OfTask].
+func (m Metrics) ByTask() (list []Metrics) {
+	taskOf := func(i int) string { return m[i].Name[:strings.IndexByte(m[i].Name, '.')+1] }
+	for i := range m {
+		if i == 0 || taskOf(i) != taskOf(i-1) {
+			list = append(list, nil)
+		}
+		list[len(list)-1] = append(list[len(list)-1], m[i])
+	}
+	return list
+}
+
 // PrimaryName names the value that Primary returns.
 func (m Metrics) PrimaryName() string {
 	if _, ok := m.Get(itemF1); ok {

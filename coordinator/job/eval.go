@@ -320,22 +320,11 @@ func (s Spec) ScoreOf(metrics dataset.Metrics) (score dataset.Metric, ok bool) {
 		return dataset.Metric{Name: "score"}, false
 	}
 
-	var byTask []dataset.Metrics
-	previous := ""
-	for i, m := range metrics {
-		task, name, qualified := strings.Cut(m.Name, ".")
-		if !qualified {
-			task = ""
-			name = m.Name
-		}
-		if i == 0 || task != previous {
-			byTask = append(byTask, nil)
-		}
-		byTask[len(byTask)-1] = append(byTask[len(byTask)-1], dataset.Metric{Name: name, Value: m.Value})
-		previous = task
-	}
-
+	byTask := metrics.ByTask()
 	for _, ofTask := range byTask {
+		for i, m := range ofTask {
+			ofTask[i].Name = m.Name[strings.IndexByte(m.Name, '.')+1:]
+		}
 		score.Value += s.selectionScore(ofTask)
 	}
 	score.Value /= float64(len(byTask))

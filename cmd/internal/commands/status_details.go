@@ -85,7 +85,7 @@ func summaryLines(j *coordpb.Job, s *rundir.Status, width int) (lines []string) 
 		row("Speed", "%s with %s", jobview.Speed(j, last), format.Count(last.Workers, "worker"))
 	}
 	if j.Best != nil {
-		row("Best", "%s %s", jobview.Score(j.Best), jobview.At(j, j.Best.Step))
+		row("Best", "%s", jobview.BestWithReason(j))
 	}
 
 	if baselines := jobview.Baselines(j); baselines != "" {

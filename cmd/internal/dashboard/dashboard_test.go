@@ -22,6 +22,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/testutil"
 )
 
@@ -222,6 +223,17 @@ func TestAScoreIsGreenOnlyIfItsIntervalClearsTheBaseline(t *testing.T) {
 		assert.Contains(t, page, want+" the majority class (50.00)")
 		assert.Equal(t, want == "beats", strings.Contains(page, "result good"))
 	}
+}
+
+func TestAMetricThatOnlyReportsGetsNoVerdict(t *testing.T) {
+	job := &coordpb.Job{
+		Id: "1", Status: "running", Spec: []byte(`{"task":"` + dataset.Pairs + `","metric_for_best":"loss"}`),
+		Majority: []byte(`{"name":"copy of the input","rougeL":100,"exact_match":0}`),
+		Best:     &coordpb.JobEvaluation{Step: 1, Split: "val", Metrics: []byte(`{"rougeL":98,"exact_match":0}`)},
+	}
+	_, page := get(t, serve(t, &service{streams: []stream{{updates: []*coordpb.JobUpdate{{Job: job}}}}}))
+	assert.Contains(t, page, "baseline: the copy of the input (100")
+	assert.Contains(t, page, "result unclear")
 }
 
 func TestADiscardedStepLeavesTheTiles(t *testing.T) {

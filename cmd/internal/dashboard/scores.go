@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"encoding/json"
 	"slices"
-	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/jobview"
 	"github.com/dptune/dpt/coordinator/coordpb"
@@ -79,25 +78,27 @@ type result struct {
 	IsScore  bool      // IsScore is set if this metric selects the best state.
 	Interval string    // Interval may also say why there is none.
 	Baseline *baseline // Baseline is the strongest one, or nil.
-	// Verdict is "good" if the whole interval is above the baselines, "unbeaten" if the job's summary would
-	// warn, and otherwise "unclear".
+	// Verdict is "good" if the whole interval is above the baselines, "unbeaten" if [jobview.NoGain] holds for
+	// the metrics, and otherwise "unclear".
 	Verdict string
+}
+
+// Relation introduces the baseline. A metric that only reports can be below it without a verdict.
+func (r result) Relation() string {
+	switch {
+	case r.Verdict == "good":
+		return "beats"
+	case r.Verdict == "unbeaten":
+		return "does not beat"
+	case r.Value > r.Baseline.Value:
+		return "not clearly above"
+	}
+	return "baseline:"
 }
 
 // Results returns the leading metric of each task.
 func (v *view) Results() (list []result) {
-	var byTask []dataset.Metrics
-	previous := ""
-	for i, m := range parseScores(v.Job.GetBest().GetMetrics()).Metrics {
-		task := m.Name[:strings.LastIndexByte(m.Name, '.')+1]
-		if i == 0 || task != previous {
-			byTask = append(byTask, nil)
-		}
-		byTask[len(byTask)-1] = append(byTask[len(byTask)-1], m)
-		previous = task
-	}
-
-	for _, metrics := range byTask {
+	for _, metrics := range parseScores(v.Job.GetBest().GetMetrics()).Metrics.ByTask() {
 		list = append(list, v.resultOf(metrics))
 	}
 	return list

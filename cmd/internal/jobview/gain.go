@@ -34,14 +34,20 @@ func IsExact(metrics dataset.Metrics) bool {
 	return exact >= PerfectScore
 }
 
+// ReachesAll reports whether a baseline scores at least as high in every metric.
+func ReachesAll(baseline, best dataset.Metrics) bool {
+	return len(best) > 0 && !slices.ContainsFunc(best, func(m dataset.Metric) bool { return !reaches(baseline, m) })
+}
+
+func reaches(baseline dataset.Metrics, m dataset.Metric) bool {
+	value, ok := baseline.Get(m.Name)
+	return ok && value >= m.Value
+}
+
 // NoGain reports whether a job's best state fails to beat a baseline, and names the measure.
 func NoGain(spec job.Spec, best, baseline Scores) (measure string, unbeaten bool) {
 	if len(best.Metrics) == 0 || IsExact(best.Metrics) && !IsExact(baseline.Metrics) {
 		return "", false
-	}
-	reaches := func(m dataset.Metric) bool {
-		value, ok := baseline.Metrics.Get(m.Name)
-		return ok && value >= m.Value
 	}
 
 	tasks, _ := spec.Tasks() // An invalid task has no scores.
@@ -52,12 +58,12 @@ func NoGain(spec job.Spec, best, baseline Scores) (measure string, unbeaten bool
 	case best.Loss != nil && baseline.Loss != nil:
 		return "loss", *best.Loss >= *baseline.Loss
 	default:
-		// ROUGE can rate a copy of the input as perfect, so it counts only if the exact match agrees.
-		_, seesAll := best.Metrics.Get("exact_match")
-		beats := func(m dataset.Metric) bool { return !reaches(m) }
-		return "score in each metric", seesAll && !slices.ContainsFunc(best.Metrics, beats)
+		// Without a loss, only the exact match sees every character, and a tie at zero says nothing. The other
+		// metrics must agree, because an empty list can match more rows than a useful model does.
+		exact, _ := baseline.Metrics.Get("exact_match")
+		return "exact_match", exact > 0 && ReachesAll(baseline.Metrics, best.Metrics)
 	}
 
 	m := Leading(spec, best.Metrics)
-	return m.Name, reaches(m)
+	return m.Name, reaches(baseline.Metrics, m)
 }

@@ -78,6 +78,22 @@ const PerfectScore = 100
 // Best formats the best evaluation, which a job must have, as in "accuracy 87.5 at step 7".
 func Best(j *coordpb.Job) string { return Score(j.Best) + " " + At(j, j.Best.Step) + ToySuffix(j) }
 
+// BestWithReason is like Best, without the mark of a toy. It names the loss if that selects the best state,
+// because other steps may then have higher metrics.
+func BestWithReason(j *coordpb.Job) string {
+	text := Score(j.Best) + " " + At(j, j.Best.Step)
+	if specOf(j).MetricForBest == job.MetricLoss {
+		text += fmt.Sprintf(", which has the lowest loss (%.4f)", j.Best.Loss)
+	}
+	return text
+}
+
+// specOf returns a job's spec, which is zero until the job starts.
+func specOf(j *coordpb.Job) (spec job.Spec) {
+	_ = json.Unmarshal(j.GetSpec(), &spec)
+	return spec
+}
+
 // ToySuffix returns " (toy)" for a job on the embedded model, and otherwise "".
 func ToySuffix(j *coordpb.Job) string {
 	if j.GetToy() {
@@ -158,9 +174,7 @@ const (
 
 // InitialEvaluation returns the evaluation of the adapter that a job continues, or nil.
 func InitialEvaluation(j *coordpb.Job) *coordpb.JobEvaluation {
-	var spec job.Spec
-	continues := json.Unmarshal(j.GetSpec(), &spec) == nil && spec.ContinuesAdapter()
-	if !continues || len(j.Evaluations) == 0 || j.Evaluations[0].Step != 0 {
+	if !specOf(j).ContinuesAdapter() || len(j.Evaluations) == 0 || j.Evaluations[0].Step != 0 {
 		return nil
 	}
 	return j.Evaluations[0]
@@ -169,8 +183,7 @@ func InitialEvaluation(j *coordpb.Job) *coordpb.JobEvaluation {
 // BaselineName adds to the name of a job's baseline if it was scored on a sample. Such a score can
 // differ by several points from that on the whole split.
 func BaselineName(j *coordpb.Job, name string) string {
-	var spec job.Spec
-	_ = json.Unmarshal(j.GetSpec(), &spec) // A job that has not started has no spec.
+	spec := specOf(j)
 	awaitsWholeSplit := name == Untuned && spec.UntunedSample > 0 && j.Status != coordpb.StatusFinished
 	if spec.MaxEvalSamples > 0 || awaitsWholeSplit {
 		return name + ", on a sample"

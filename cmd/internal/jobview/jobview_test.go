@@ -33,3 +33,10 @@ func TestBaselinesNameASample(t *testing.T) {
 	assert.Equal(t, "untuned model, on a sample: f1a 71.4", Baselines(j))
 	assert.Equal(t, "score 50.0 (sample)", Score(&coordpb.JobEvaluation{Score: 50, Sampled: true}))
 }
+
+func TestTheBestStateNamesTheLossThatChoseIt(t *testing.T) {
+	j := &coordpb.Job{Best: &coordpb.JobEvaluation{Step: 7, Loss: 0.5, Score: 60.7, Metrics: []byte(`{"f1":80}`)}}
+	assert.Equal(t, "f1 80.0 at step 7", BestWithReason(j))
+	j.Spec = []byte(`{"metric_for_best":"loss"}`)
+	assert.Equal(t, "f1 80.0 at step 7, which has the lowest loss (0.5000)", BestWithReason(j))
+}

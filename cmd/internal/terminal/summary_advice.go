@@ -46,7 +46,7 @@ func warnOfLengthLimit(w io.Writer, a job.Analysis, examples int64, spec job.Spe
 	fmt.Fprintf(w, "Warning: %d of %d outputs were cut at the length limit of %d tokens.\n",
 		a.AtLimit, examples, spec.MaxTargetLength)
 	if 2*a.LongTargets >= a.AtLimit {
-		fmt.Fprintf(w, "The targets of %d are longer too, so raise --max-target-length.\n", a.LongTargets)
+		fmt.Fprintf(w, "The target exceeds it too for %d of them, so raise --max-target-length.\n", a.LongTargets)
 	} else {
 		fmt.Fprintln(w, "Most of their targets are shorter, so the model has not learned to stop. Train longer, or if "+
 			"they loop, predict with --no-repeat-ngram-size or --repetition-penalty.")
@@ -102,6 +102,14 @@ func warnIfNoGain(w io.Writer, best jobview.Scores, baselines []jobview.Scores, 
 		}
 
 		return
+	}
+
+	for _, b := range baselines {
+		if jobview.ReachesAll(b.Metrics, best.Metrics) {
+			fmt.Fprintf(w, "Note: the %s scores as high in every metric. ROUGE and F1 ignore case and punctuation, "+
+				"so judge by the outputs.\n", b.Name)
+			return
+		}
 	}
 }
 

@@ -44,7 +44,23 @@ func TestTheLossJudgesTheGainOfText(t *testing.T) {
 	assert.NotContains(t, textOf(t, textJob(90, 25, 0.5, job.Analysis{})), "Warning")
 	assert.Contains(t, textOf(t, textJob(90, 25, 0.5, job.Analysis{})), "loss was still falling")
 	assert.Contains(t, textOf(t, textJob(100, 25, 2.5, job.Analysis{})), "loss does not beat the untuned model")
-	assert.Contains(t, textOf(t, textJob(90, 0, 0.5, job.Analysis{})), "each metric does not beat the copy")
+
+	almostRight := textJob(100, 0, 0.01, job.Analysis{}) // Each long output has one wrong comma.
+	assert.NotRegexp(t, "Warning|Try more", textOf(t, almostRight))
+	assert.Contains(t, textOf(t, almostRight), "Note: the copy of the input scores as high in every metric.")
+	almostRight.Majority = []byte(`{"name":"copy of the input","rougeL":100,"exact_match":12.5}`)
+	assert.Contains(t, textOf(t, almostRight), "the best exact_match does not beat the copy of the input")
+	assert.NotContains(t, textOf(t, almostRight), "Note")
+}
+
+func TestSummarySaysWhyALaterStepIsNotTheBest(t *testing.T) {
+	const want = "The best step has the lowest loss"
+	s := textJob(90, 25, 0.5, job.Analysis{})
+	assert.NotContains(t, textOf(t, s), want)
+	s.AdapterStep = 3
+	assert.Contains(t, textOf(t, s), want)
+	s.Spec.MetricForBest = job.MetricFirst
+	assert.NotContains(t, textOf(t, s), want)
 }
 
 func TestSummarySaysWhatIsWrongWithTheText(t *testing.T) {

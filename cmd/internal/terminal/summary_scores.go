@@ -120,6 +120,9 @@ func writeScores(w io.Writer, res *outputs.Outcome) (err error) {
 		return err
 	}
 
+	if res.Spec.MetricForBest == job.MetricLoss && res.AdapterStep != res.Step {
+		fmt.Fprintln(w, "The best step has the lowest loss; --metric-for-best selects by a metric instead.")
+	}
 	if res.EvalOverlap > 0 {
 		fmt.Fprintf(w, "Note: %s.\n", outputs.DescribeOverlap(res.EvalOverlap))
 	}
