@@ -121,7 +121,7 @@ func newDocument(found collection, g *grid) *document {
 		Intro: fmt.Sprintf("%d of %d runs are finished and evaluated.", len(found.runs), found.total),
 	}
 	if slices.ContainsFunc(found.runs, (*finishedRun).isToy) {
-		d.Intro += " The embedded model and data are toys, so their scores mean nothing."
+		d.Intro += " Runs on the embedded model or data are toys, so their scores mean nothing."
 	}
 	if g.hasVersions() {
 		d.Intro += " Runs of one task were scored on different rows or in different metrics, so they have separate " +
