@@ -108,3 +108,18 @@ func readCells(t *testing.T, table string) (cells []string) {
 	require.ErrorIs(t, err, io.EOF)
 	return cells
 }
+
+func TestFirstLineNeedsNoFurtherInput(t *testing.T) {
+	for _, encoding := range []string{"utf-8", "latin1", "shift_jis"} {
+		for _, typed := range []string{"y", "no", "yes"} {
+			later := strings.NewReader("later\n")
+			r, err := Dialect{Encoding: encoding}.Decode(io.MultiReader(strings.NewReader(typed+"\n"), later))
+			require.NoError(t, err)
+
+			line, err := NewLines(r, MaxRow).Next()
+			require.NoError(t, err)
+			require.Equal(t, typed, string(line))
+			require.EqualValues(t, later.Size(), later.Len(), "%s in %s", typed, encoding)
+		}
+	}
+}
