@@ -301,6 +301,21 @@ func (m *Model) Float32(name string, shape ...int) ([]float32, error) {
 	return v, nil
 }
 
+// ReadRows is like Float32 for a matrix, but passes use a few rows at a time, which it must not keep. It
+// allocates only that much, whatever the tensor's dtype and alignment.
+func (m *Model) ReadRows(name string, rows, cols int, use func(values []float32)) error {
+	if err := m.Check(name, rows, cols); err != nil {
+		return err
+	}
+
+	const blockRows = 16
+	t, _ := m.tensor(name, []int{rows, cols}) // It has been checked.
+	for values := range t.chunks(blockRows * max(cols, 1)) {
+		use(values)
+	}
+	return nil
+}
+
 // Check validates a tensor like Float32, without reading its data.
 func (m *Model) Check(name string, shape ...int) error {
 	t, err := m.tensor(name, shape)

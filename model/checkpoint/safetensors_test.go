@@ -296,3 +296,27 @@ func FuzzParse(f *testing.F) {
 		}
 	})
 }
+
+func TestChunksShareOneBuffer(t *testing.T) {
+	want := make([]float32, 250)
+	for i := range want {
+		want[i] = float32(i) // bfloat16 holds these exactly.
+	}
+
+	aligned := encodeValues(want, Float32)
+	for name, tensor := range map[string]Tensor{
+		"aligned":    {DType: Float32, Data: aligned},
+		"misaligned": {DType: Float32, Data: append([]byte{9}, aligned...)[1:]},
+		"bfloat16":   {DType: BFloat16, Data: encodeValues(want, BFloat16)},
+	} {
+		got := make([]float32, 0, len(want))
+		allocations := testing.AllocsPerRun(1, func() {
+			got = got[:0]
+			for values := range tensor.chunks(4) {
+				got = append(got, values...)
+			}
+		})
+		assert.Equal(t, want, got, name)
+		assert.Less(t, allocations, 10.0, name)
+	}
+}

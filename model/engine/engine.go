@@ -362,5 +362,5 @@ type Streamer interface {
 	StreamLinear(out, in int, parts []WeightReader) Linear
 }
 
-// WeightReader returns one of the matrices of [LinearSpec.Weights].
-type WeightReader func() ([]float32, error)
+// WeightReader passes use the rows of one of the matrices of [LinearSpec.Weights], in any number of calls.
+type WeightReader func(use func(rows []float32)) error

@@ -78,11 +78,10 @@ func (l *Loader) Linear(s Shape, modules ...string) *Linear {
 		if s.Bias {
 			bias = append(bias, l.Tensor(name+".bias", s.Out)...)
 		}
-		shape := []int{s.Out, s.In}
 		if streams {
-			readers = append(readers, func() ([]float32, error) { return l.Weights.Float32(name+".weight", shape...) })
+			readers = append(readers, l.reader(name+".weight", s.Out, s.In))
 		} else {
-			spec.Weights = append(spec.Weights, l.Tensor(name+".weight", shape...))
+			spec.Weights = append(spec.Weights, l.Tensor(name+".weight", s.Out, s.In))
 		}
 		if name != "lm_head" {
 			l.Pass.lora.modules[name] = &module{w, col, s.Out, s.In, map[int]*lowRank{}}
@@ -104,4 +103,23 @@ func (l *Loader) Linear(s Shape, modules ...string) *Linear {
 		l.Fail(modules[0]+".bias", err)
 	}
 	return w
+}
+
+// reader returns a function that reads a matrix, in blocks if the weights allow. Converting whole matrices
+// would allocate the size of the model in every pass.
+func (l *Loader) reader(name string, rows, cols int) engine.WeightReader {
+	type rowReader interface {
+		ReadRows(name string, rows, cols int, use func(values []float32)) error
+	}
+
+	return func(use func([]float32)) error {
+		if w, ok := l.Weights.(rowReader); ok {
+			return w.ReadRows(name, rows, cols, use)
+		}
+		values, err := l.Weights.Float32(name, rows, cols)
+		if err == nil {
+			use(values)
+		}
+		return err
+	}
 }

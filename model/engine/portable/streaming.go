@@ -58,18 +58,18 @@ func (e *Streaming) LinearForward(y, x engine.Tensor, w engine.Linear) {
 	}
 
 	columns := *mat[float32](y)
-	for _, read := range l.parts {
-		values, err := read()
-		if err != nil {
-			e.err = cmp.Or(e.err, err)
-			return
-		}
-
+	multiply := func(values []float32) {
 		columns.cols = len(values) / l.in
 		weight := matrix[float32]{rows: columns.cols, cols: l.in, ld: l.in, data: values}
 		e.multiply(gemmTask[float32]{
 			tb: blas.Trans, m: columns.rows, n: columns.cols, k: l.in, a: *mat[float32](x), b: weight, c: columns,
 		})
 		columns.data = columns.data[columns.cols:]
+	}
+	for _, read := range l.parts {
+		if err := read(multiply); err != nil {
+			e.err = cmp.Or(e.err, err)
+			return
+		}
 	}
 }
