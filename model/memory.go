@@ -24,6 +24,16 @@ func (b *Backbone) boundMemory() error {
 	return nil
 }
 
+// ReleaseMemory frees what earlier calls have kept besides the frozen weights, including the weights of
+// SetWeights. Fine-tuning has an engine of its own, and neither engine can reclaim the other's memory.
+func (b *Backbone) ReleaseMemory() {
+	_ = b.full.close() // A failed device also fails the next call.
+	b.full = nil
+	b.fullWeights = nil
+	b.spareGrads = nil
+	b.net.ReleaseMemory()
+}
+
 // usableElems returns how many activation elements may occupy a device's free bytes.
 func usableElems(free int64) int { return int(float64(free) * freeShare / 4) }
 

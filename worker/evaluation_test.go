@@ -131,6 +131,29 @@ func TestFineTuningSetsItsWeightsOncePerEvaluation(t *testing.T) {
 	assert.Less(t, evaluate(1), before, "the step has trained on this example")
 }
 
+func TestWorkerKeepsOnlyTheFrozenModelForTheNextJob(t *testing.T) {
+	b, err := model.Open(modeltest.Dir(t), model.Options{Threads: 1})
+	require.NoError(t, err)
+	defer b.Close()
+	pairs := []model.Pair{{Source: []int32{4, 1}, Target: []int32{4, 1}}}
+	_, before, err := b.Evaluate(adapter.Weights{}, pairs, 1)
+	require.NoError(t, err)
+
+	for range 2 {
+		b.SetWeights(make([]float32, b.Weights()))
+		_, _, err = b.WeightsEvaluate(pairs, 1)
+		require.NoError(t, err)
+
+		(&worker{backbone: b}).forgetJob()
+		_, _, err = b.WeightsEvaluate(pairs, 1)
+		require.ErrorContains(t, err, "0 weights", "the fine-tuned model has outlived its job")
+
+		_, after, err := b.Evaluate(adapter.Weights{}, pairs, 1)
+		require.NoError(t, err)
+		assert.Equal(t, before, after)
+	}
+}
+
 func TestEvaluationOfACorruptStateIsDiscarded(t *testing.T) {
 	b, err := model.Load(tiny.Opener(""), model.Options{Threads: 1})
 	require.NoError(t, err)
