@@ -15,7 +15,7 @@ import textwrap
 from typing import Any
 
 import sections
-from bench.breadth import cases, files, inference, training, variants
+from bench.breadth import cases, files, inference, measure, training, variants
 
 # Each table has its groups, and the packages of their peers.
 TABLES = {
@@ -52,7 +52,9 @@ def main() -> None:
     parser.add_argument("--llama-cpp", type=path, help="also run llama.cpp's programs, built for this CPU, from here")
     parser.add_argument("--compile", action="store_true", help="also try torch.compile, which takes minutes")
     parser.add_argument("--baseline", type=path, help="also print the times of this dpt for sampling and the pipe")
+    parser.add_argument("--rounds", type=int, default=measure.ROUNDS, help="keep the best of this many runs")
     args = parser.parse_args()
+    measure.ROUNDS = args.rounds
 
     os.environ.update(OMP_NUM_THREADS="1", OPENBLAS_NUM_THREADS="1", RAYON_NUM_THREADS="1", GOMAXPROCS="1",
                       HF_HUB_DISABLE_PROGRESS_BARS="1", TRANSFORMERS_VERBOSITY="error")
