@@ -144,6 +144,7 @@ func TestMergedModelsCardFormatsItsInputs(t *testing.T) {
 	card := string(testutil.ReadFile(t, "merged", "README.md"))
 	assert.Contains(t, card, `text, _ = fill_template("say \"{{q.1}}\": {q.1}", row, ", ")`)
 	assert.Contains(t, card, "\ndef fill_template(")
+	assert.Contains(t, card, "tokenizer.all_special_ids", "ByT5 does not flag its padding and end tokens as special")
 	assert.NotContains(t, card, "torch")
 	assert.Contains(t, card, "max_new_tokens=7,")
 }
