@@ -177,8 +177,8 @@ func IsHeader(line []byte, number int, field string) bool {
 	return rows.IsHeader(line, number, field)
 }
 
-// CellsPerLine returns a delimiter that splits all lines into equally many cells, and their number, which is
-// zero if they cannot be the rows of a table.
-func CellsPerLine(lines [][]byte, dialect Dialect) (delimiter string, cells int) {
+// CellsPerLine returns a delimiter that splits most lines into equally many cells, and their number, which is
+// zero if they cannot be the rows of a table. all is false if some lines differ.
+func CellsPerLine(lines [][]byte, dialect Dialect) (delimiter string, cells int, all bool) {
 	return rows.CellsPerLine(lines, dialect)
 }

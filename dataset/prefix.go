@@ -24,10 +24,15 @@ func (t Task) Prefix(tmpl Template) Prefix {
 	return Prefix(lead)
 }
 
-// IsRepeatedIn reports whether a formatted input starts with the prefix twice.
+// IsRepeatedIn reports whether a formatted input starts with the prefix twice. A final colon ends the prefix,
+// whatever space follows it.
 func (p Prefix) IsRepeatedIn(source string) bool {
 	rest, ok := strings.CutPrefix(source, string(p))
-	return p != "" && ok && strings.HasPrefix(strings.TrimLeftFunc(rest, unicode.IsSpace), string(p))
+	lead := string(p)
+	if trimmed := strings.TrimRightFunc(lead, unicode.IsSpace); strings.HasSuffix(trimmed, ":") {
+		lead = trimmed
+	}
+	return p != "" && ok && strings.HasPrefix(strings.TrimLeftFunc(rest, unicode.IsSpace), lead)
 }
 
 // Repeats counts those of n examples that repeat the prefix.

@@ -102,4 +102,7 @@ func TestListSeparatorJoinsWords(t *testing.T) {
 
 	_, err := ParseTaskConfig([]byte(config + "metrics = ['item_f1']"))
 	assert.ErrorContains(t, err, "list_separator excludes them")
+
+	_, err = ParseTaskConfig([]byte(strings.Replace(config, "' '", "''", 1)))
+	assert.ErrorContains(t, err, "list_separator is empty")
 }

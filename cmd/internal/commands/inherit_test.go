@@ -277,6 +277,7 @@ func TestPredictReadsNoTableAsLinesSilently(t *testing.T) {
 		{[]string{"label", "text"}, "late,\"a, b\"\nearly,c\n", "", "new.txt may be a table of 2 columns"},
 		{nil, "verse\tmood\nthe bus\tlate\n", "", "new.txt may be a table of 2 columns"},
 		{nil, "late;a\nearly;b\n", "", "the file may be a table of several columns"},
+		{[]string{"label", "text"}, "Export\nlate,a\nearly,b\n", "", "the file may be a table of several columns"},
 		{nil, "a\nlate\tb\n", "", "a line with a tab is read as one text"},
 		{[]string{"label", "text"}, "late\tthe bus\n", "--columns label,text", `"source":"the bus"`},
 		{[]string{"label", "text"}, "late\tthe bus\n", "--format text", `"source":"late\tthe bus"`},

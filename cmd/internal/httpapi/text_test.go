@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"net/http/httptest"
 	"slices"
@@ -18,7 +19,11 @@ import (
 
 // serveTexts serves a classifier "cb" and a generator "notes" with one field.
 func serveTexts(t testing.TB) *fixture {
-	f := serve(t, func(o *Options) { o.Preprocessor.MaxTarget = 40 })
+	return serveTextsWith(t, func(o *Options) { o.Preprocessor.MaxTarget = 40 })
+}
+
+func serveTextsWith(t testing.TB, change func(*Options)) *fixture {
+	f := serve(t, change)
 	task, err := dataset.NewTask(dataset.TaskConfig{Name: "notes", Source: "note: {text}!", Answer: "y"})
 	require.NoError(t, err)
 	notes := newAdapter(t, 1)
@@ -78,6 +83,23 @@ func TestStreamAndStop(t *testing.T) {
 	once := post[[]generatedText](f, "models/notes", generate+"}")[0][0]
 	assert.Equal(t, string(text), got)
 	assert.Equal(t, *once.Text, got)
+}
+
+func TestARepeatedPrefixIsLoggedOnce(t *testing.T) {
+	for path, body := range map[string]string{
+		"/v1/generate":         `{"adapter":"notes","inputs":["%s"]}`,
+		"/v1/score":            `{"adapter":"notes","inputs":["%s"],"targets":["a"]}`,
+		"/v1/completions":      `{"model":"notes","prompt":"%s"}`,
+		"/v1/chat/completions": `{"model":"notes","messages":[{"role":"user","content":"%s"}]}`,
+	} {
+		var log strings.Builder // Each response follows what its request has logged.
+		logger := slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
+		f := serveTextsWith(t, func(o *Options) { o.Logger = logger })
+		for i, text := range []string{"a note: b", "note: b", "note: c"} {
+			post[any](f, path, fmt.Sprintf(body, text))
+			assert.Equal(t, min(i, 1), strings.Count(log.String(), dataset.RepeatedPrefix), "%s: %s", path, text)
+		}
+	}
 }
 
 func TestFinalPrefix(t *testing.T) {

@@ -195,25 +195,22 @@ func IsHeader(line []byte, number int, field string) bool {
 	return h.named > 0 && (!mayBeProse || !slices.ContainsFunc(h.cells, isSentence))
 }
 
-// CellsPerLine returns a delimiter that splits all lines into equally many cells, and their number, which is
-// zero if they cannot be the rows of a table. It skips empty lines and JSON values.
-func CellsPerLine(lines [][]byte, d Dialect) (delimiter string, cells int) {
+// CellsPerLine returns a delimiter that splits most lines into equally many cells, and their number, which is
+// zero if they cannot be the rows of a table. all is false if some lines differ, as a title does. It skips empty
+// lines and JSON values.
+func CellsPerLine(lines [][]byte, d Dialect) (delimiter string, cells int, all bool) {
 	lines = slices.DeleteFunc(slices.Clone(lines), func(line []byte) bool { return isSpace(line) || json.Valid(line) })
-	if len(lines) == 0 {
-		return "", 0
-	}
-
 	for _, comma := range []string{cmp.Or(d.Delimiter, "\t"), "\t", ";", "|", ","} {
-		count := func(line []byte) int {
-			if cells := (Options{Dialect: d}).split(line, comma); cells != nil {
-				return len(cells)
-			}
-			return bytes.Count(line, []byte(comma)) + 1 // Its quotes are literal.
+		counts := map[int]int{}
+		for _, line := range lines {
+			n := len((Options{Dialect: d}).split(line, comma))
+			counts[cmp.Or(n, bytes.Count(line, []byte(comma))+1)]++ // If it cannot be split, its quotes are literal.
 		}
-		n := count(lines[0])
-		if n > 1 && !slices.ContainsFunc(lines, func(line []byte) bool { return count(line) != n }) {
-			return comma, n
+		for n, count := range counts {
+			if n > 1 && 2*count > len(lines) {
+				return comma, n, count == len(lines)
+			}
 		}
 	}
-	return "", 0
+	return "", 0, false
 }
