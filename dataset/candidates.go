@@ -1,27 +1,27 @@
 package dataset
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
 	"path"
-	"slices"
 	"strings"
 
 	"github.com/dptune/dpt/internal/fault"
+	"github.com/dptune/dpt/internal/format"
 )
 
 // This file decides which rows are a split. Of several plausible readings it picks none, because a wrong
 // guess would train on test rows or score training rows, and still exit with 0.
 
 // ErrAmbiguous is wrapped by the error for a split that has several candidates. The error names them.
-var ErrAmbiguous = errors.New("is ambiguous")
+var ErrAmbiguous = errors.New("ambiguous split")
 
 // A candidate is one reading of a split.
 type candidate struct {
-	files   []string
-	column  string // column, if set, marks the split's rows among others.
-	isTable bool   // isTable is set for one table of a JSON document.
+	files  []string
+	column string // column, if set, marks the split's rows among others.
 }
 
 // search finds the splits of a task in its directory.
@@ -37,7 +37,8 @@ func (s search) choose(split string) (candidate, error) {
 		if !IsDataFile(file) {
 			return candidate{}, unknownFormat(displayPath(s.fsys, path.Join(s.dir, file)))
 		}
-		return candidate{files: []string{path.Join(s.dir, file)}}, nil
+		files, err := s.expandShards(path.Join(s.dir, file))
+		return candidate{files: files}, err
 	}
 	if s.Reading.RanksFiles && split != splitTest {
 		files, err := s.rankedFiles(split)
@@ -60,34 +61,25 @@ func (s search) choose(split string) (candidate, error) {
 // candidates lists all that could be a split, in no order of precedence. It returns an error if there is none.
 func (s search) candidates(split string) (found []candidate, _ error) {
 	known, role := s.knownFiles(split)
-	isKnown := role == split || role == "" && split == splitTrain
-	column := s.marked
-	isMarked := column != nil && column.splits[split]
+	isMarked := s.marked != nil && s.marked.splits[split]
+	isTraining := split == splitTrain && cmp.Or(role, splitTrain) == splitTrain
 	switch {
 	case known == nil:
+	case isMarked && (s.SplitColumn != "" || isTraining): // A chosen column has no rivals.
+		return []candidate{{known, s.marked.name}}, nil
+	case role == split, isTraining && s.marked == nil:
+		return s.readingsOf(known, split), nil
 	case isMarked:
-		found = []candidate{{files: known, column: column.name}}
-		if isKnown && split != splitTrain && len(column.splits) > 1 && s.SplitColumn == "" {
-			found = append(found, candidate{files: known})
-		}
-		if isKnown || s.SplitColumn != "" { // A chosen column has no rivals.
-			return found, nil
-		}
-	case isKnown && (role != "" || column == nil):
-		return []candidate{{files: known}}, nil
+		found = []candidate{{known, s.marked.name}}
 	case len(known) == 1 && s.holdsSplit(s.fsys, known[0], split):
-		found = []candidate{{files: known, isTable: true}}
-	}
-	if role == "" && split == splitTest && column == nil && !s.hasTables(s.fsys, known[0]) {
+		found = []candidate{{files: known}}
+	case role == "" && split == splitTest && s.marked == nil && !s.hasTables(s.fsys, known[0]):
 		found = []candidate{{files: known}} // Nothing says that these are not the test rows.
 	}
 
 	likely, doubtful, err := s.beside(known, role, split)
 	for _, files := range likely {
-		found = append(found, candidate{files: files})
-		if name := s.contradicts(files, split); name != "" && !isMarked {
-			found = append(found, candidate{files: files, column: name})
-		}
+		found = append(found, s.readingsOf(files, split)...)
 	}
 	if found == nil || fault.IsIO(err) {
 		return nil, err
@@ -96,6 +88,25 @@ func (s search) candidates(split string) (found []candidate, _ error) {
 		found = append(found, candidate{files: []string{file}})
 	}
 	return found, nil
+}
+
+// readingsOf returns the candidates in files that are named after a split: all of their rows, and those of any
+// column that marks only some as that split.
+func (s search) readingsOf(names []string, split string) []candidate {
+	found := []candidate{{files: names}}
+	if s.SplitColumn != "" || s.Reading.IgnoresDoubtfulColumn || split == splitTrain {
+		return found
+	}
+
+	r, files := s.markReader(names, split)
+	if !r.marks.hasHints || r.readFiles(files) != nil { // Reading the split reports the error.
+		return found
+	}
+	divides := func(c *markedColumn) bool { return c.splits[split] && len(c.splits) > 1 && 2*c.marked > c.filled }
+	if c := r.marks.first(divides); c != nil {
+		found = append(found, candidate{names, c.name})
+	}
+	return found
 }
 
 // knownFiles returns the files from which a split is found, if any, and the split that they stand for. They
@@ -130,24 +141,36 @@ func (s search) checkLeftover() error {
 	return nil
 }
 
-// ambiguous returns the error that names the candidates of a split. If only files compete, the caller adds
-// the flag that names one.
+// ambiguous returns the error that names the candidates of a split.
 func (s search) ambiguous(split string, found []candidate) error {
 	var readings []string
+	column := ""
 	for _, c := range found {
 		files := DescribeFiles(splitFiles{fsys: s.fsys, names: c.files}.paths())
 		switch {
 		case c.column != "":
+			column = cmp.Or(column, c.column)
 			files = fmt.Sprintf("the rows of %s that column %q marks", files, c.column)
-		case c.isTable:
+		case s.holdsSplit(s.fsys, c.files[0], split):
 			files = "a table in " + files
 		}
 		readings = append(readings, files)
 	}
+	return &ambiguousError{fmt.Sprintf("the %s split is ambiguous: it could be %s", split,
+		strings.Join(readings, ", or ")), column}
+}
 
-	remedy := ""
-	if i := slices.IndexFunc(found, func(c candidate) bool { return c.column != "" }); i >= 0 {
-		remedy = "; " + obeyColumn(found[i].column) + ", or " + ignoreColumn
+// ambiguousError has no remedy, because each command has other flags that choose.
+type ambiguousError struct{ text, column string }
+
+func (e *ambiguousError) Error() string { return e.text }
+func (e *ambiguousError) Unwrap() error { return ErrAmbiguous }
+
+// ColumnChoice returns the flags that settle an [ErrAmbiguous] if a column is among its candidates, or else "".
+func ColumnChoice(err error) string {
+	e, ok := errors.AsType[*ambiguousError](err)
+	if !ok || e.column == "" {
+		return ""
 	}
-	return fmt.Errorf("the %s split %w: it could be %s%s", split, ErrAmbiguous, strings.Join(readings, ", or "), remedy)
+	return format.ShellJoin([]string{"--split-column", e.column}) + " to obey the column, or " + ignoreColumn
 }

@@ -67,7 +67,8 @@
 //   - Defining a task: config.go, task.go, registry.go, template.go, pattern.go and limits.go.
 //   - Inferring one from columns: infer.go, infer_labels.go and language.go.
 //   - Finding and reading a split: open.go, zip.go, find.go, candidates.go, split_choice.go,
-//     split_column.go, file.go, split.go, reader.go and cache.go, and for inference input.go.
+//     split_column.go, shards.go, file.go, split.go, reader.go and cache.go, and for inference
+//     input.go.
 //   - Turning rows into examples: row.go, build.go, pair.go, target.go, references.go, labels.go,
 //     class_names.go and multilabel.go, and for chats conversation.go and message.go.
 //   - The training set and its warnings: training.go and findings.go.

@@ -121,7 +121,7 @@ func TestAColumnDoesNotOutrankAFile(t *testing.T) {
 	config := TaskConfig{Name: Custom, Source: "{t}", Answer: "l"}
 
 	for column, want := range map[string]string{
-		"":       `it could be the rows of train.csv that column "origin" marks, or test.csv; pass --split-column`,
+		"":       `it could be the rows of train.csv that column "origin" marks, or test.csv`,
 		"Origin": "2 rows, and 1 of [train.csv]",
 		"none":   "3 rows, and 2 of [test.csv]",
 		"orign":  `train.csv has no column "orign"`,
@@ -152,4 +152,34 @@ func TestAFileOfSeveralSplitsNeedsTheirColumn(t *testing.T) {
 		"files = {train = 'all.csv', test = 'all.csv'}")
 	_, err := Load(tables("all.csv"), task, "test", "")
 	assert.ErrorContains(t, err, `field "split" is missing`)
+}
+
+func TestAColumnDividesShards(t *testing.T) {
+	for _, dir := range []string{"", "data/"} {
+		fsys := fstest.MapFS{
+			dir + "train-00000-of-00002.csv": {Data: []byte("t,l,split\na,y,train\nb,n,test\n")},
+			dir + "train-00001-of-00002.csv": {Data: []byte("t,l,split\nc,n,train\nd,y,val\ne,y,test\n")},
+		}
+		task := inferTask(t, fsys, "", io.Discard)
+		for split, want := range map[string]string{"train": "ac", "val": "d", "test": "be"} {
+			got := ""
+			for _, e := range must(Load(fsys, task, split, "")).Eval {
+				got += e.Source
+			}
+			assert.Equal(t, want, got, "%s in %q", split, dir)
+		}
+
+		delete(fsys, dir+"train-00001-of-00002.csv")
+		_, err := Load(fsys, task, "test", "")
+		assert.ErrorContains(t, err, "found 1 of 2 parts")
+	}
+}
+
+func TestAColumnHidesNoSplitInASubdirectory(t *testing.T) {
+	fsys := tables("data/validation-00000-of-00001.csv")
+	const marked = "t,l,split\na,y,train\nb,n,train\nc,y,test\n"
+	fsys["data/train-00000-of-00001.csv"] = &fstest.MapFile{Data: []byte(marked)}
+	task := inferTask(t, fsys, "", io.Discard)
+	assert.Equal(t, []string{"data/validation-00000-of-00001.csv"}, must(FilesOf(fsys, task, "val")))
+	assert.Len(t, must(Load(fsys, task, "test", "")).Eval, 1)
 }

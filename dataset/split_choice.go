@@ -11,7 +11,6 @@ import (
 	"strings"
 
 	"github.com/dptune/dpt/dataset/internal/rows"
-	"github.com/dptune/dpt/internal/format"
 )
 
 // This file reads the columns that may mark splits, and gives the one that it finds to the search in
@@ -28,11 +27,7 @@ func (d TaskConfig) splitColumn() string {
 	return d.SplitColumn
 }
 
-// obeyColumn and ignoreColumn are the remedies for a column that may mark splits.
-func obeyColumn(name string) string {
-	return "pass " + format.ShellJoin([]string{"--split-column", name}) + " to obey the column"
-}
-
+// ignoreColumn is the remedy for a column that does not mark splits.
 const ignoreColumn = "--split-column " + NoSplitColumn + " to ignore it (split_column in a task config)"
 
 // WithSplitsOf returns a task that finds its splits as another one does. The zero Task has no file names,
@@ -122,25 +117,6 @@ func (s search) markReader(names []string, split string) (*splitReader, splitFil
 	return r, files
 }
 
-// contradicts returns the column, if any, that marks only some rows as the split after which their files are
-// named, and others as another split.
-func (s search) contradicts(names []string, split string) string {
-	if s.SplitColumn != "" || s.superGLUE || s.Reading.IgnoresDoubtfulColumn || split == splitTrain {
-		return ""
-	}
-	r, files := s.markReader(names, split)
-	if !r.marks.hasHints || r.readFiles(files) != nil { // Reading the split reports the error.
-		return ""
-	}
-
-	for _, name := range slices.Sorted(maps.Keys(r.marks.columns)) {
-		if c := r.marks.columns[name]; c.splits[split] && len(c.splits) > 1 && 2*c.marked > c.filled {
-			return name
-		}
-	}
-	return ""
-}
-
 // checkColumnBeside returns an error unless a file beside the known ones has the chosen SplitColumn, which
 // those lack. A misspelled name would otherwise ignore the real column.
 func (s search) checkColumnBeside(known []string) error {
@@ -200,7 +176,7 @@ func (d *TaskConfig) inferSplitColumn(fsys fs.FS, readsPrompts bool, log *slog.L
 				log.Warn("ignoring a column that may name splits, so all rows are training examples; to use it, give "+
 					"every row the value train, val or test", "column", name)
 			}
-			return marks.onlyHoldsOut() == nil, err
+			return marks.first((*markedColumn).onlyHoldsOut) == nil, err
 		}
 		if err := found.checkLeftover(); err != nil {
 			return false, err
@@ -209,11 +185,9 @@ func (d *TaskConfig) inferSplitColumn(fsys fs.FS, readsPrompts bool, log *slog.L
 
 	log.Info("a column assigns the rows to splits", "column", s.marked.name)
 	d.SplitColumn = s.marked.name
-	if len(train.names) == 1 {
-		d.Files = map[string]string{splitTrain: "./" + train.names[0]}
-		for split := range s.marked.splits {
-			d.Files[split] = d.Files[splitTrain]
-		}
+	d.Files = map[string]string{splitTrain: train.configName()}
+	for split := range s.marked.splits {
+		d.Files[split] = d.Files[splitTrain]
 	}
 	return true, nil
 }

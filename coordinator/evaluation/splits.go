@@ -224,6 +224,9 @@ func (c Config) loadSplit(fsys fs.FS, file string, task dataset.Task) (*dataset.
 		return nil, setting.Errorf(remedy, err)
 	}
 	split, err := c.read(fsys, task, c.splitName())
+	if choice := dataset.ColumnChoice(err); choice != "" {
+		err = fmt.Errorf("%w; name the data with --data, and pass %s", err, choice)
+	}
 	if errors.Is(err, dataset.ErrAmbiguous) || errors.Is(err, fs.ErrNotExist) {
 		return nil, setting.Errorf(remedy, err)
 	}

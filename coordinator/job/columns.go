@@ -69,7 +69,7 @@ func InferTask(dir string, q DataQuery, logger *slog.Logger) (*ColumnTask, error
 		File: file, Classify: q.Classify, LabelNames: q.LabelNames, HasVal: q.HasVal, Logger: logger,
 	})
 	if err != nil {
-		return nil, &DataError{Path: filepath.Join(dir, file), Err: err}
+		return nil, &DataError{Path: filepath.Join(dir, file), Err: AdviseChoice(err, "train")}
 	}
 
 	if q.MeasureLanguage && q.Classify {

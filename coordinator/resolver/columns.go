@@ -1,6 +1,7 @@
 package resolver
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -43,8 +44,11 @@ func (l Loader) inferTask(
 	}
 
 	inheritLists(&query.Config, trained, query.Classify)
-	if run := l.continued(dataset.Custom); run != nil && len(run.TaskConfigs) == 1 && query.Config.SplitColumn == "" {
-		query.Config.SplitColumn = run.TaskConfigs[0].SplitColumn // A file that has appeared since is no rival.
+	data, file := query.Split()
+	if run := l.continued(dataset.Custom); run != nil && len(run.TaskConfigs) == 1 {
+		// The run has chosen its training rows, so no other file is their rival.
+		query.Config.SplitColumn = cmp.Or(query.Config.SplitColumn, run.TaskConfigs[0].SplitColumn)
+		query.Config.Reading.RanksFiles = run.Reading.RanksFiles && file == ""
 	}
 
 	key := fmt.Sprintf("%#v", query)
@@ -52,7 +56,6 @@ func (l Loader) inferTask(
 		return &known, nil
 	}
 
-	data, _ := query.Split()
 	dir, err := l.findData(ctx, data, []string{dataset.Custom})
 	if err != nil {
 		return nil, err

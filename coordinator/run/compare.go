@@ -112,7 +112,7 @@ func (r *Run) SettingsFor(request Choices, resolved job.Settings) job.Settings {
 
 	s.TaskConfigs = slices.Clone(resolved.TaskConfigs)
 	if s.Task == resolved.Task && len(s.TaskConfigs) == len(r.Settings.TaskConfigs) {
-		r.keepTasks(&s, request["task"] == "")
+		r.keepTasks(&s, request)
 	}
 	s.Task = resolved.Task
 
@@ -130,11 +130,14 @@ func (r *Run) SettingsFor(request Choices, resolved job.Settings) job.Settings {
 }
 
 // keepTasks restores the defaults that the run's task configs had. A config that was inferred from the
-// data has nothing but defaults, apart from the names of its files. Any other must be read again,
-// because the user may have edited it.
-func (r *Run) keepTasks(s *job.Settings, inferred bool) {
+// data has nothing but defaults, apart from the names of files that have moved. Any other must be read
+// again, because the user may have edited it.
+func (r *Run) keepTasks(s *job.Settings, request Choices) {
+	inferred := request["task"] == ""
 	for i, recorded := range r.Settings.TaskConfigs {
 		switch {
+		case inferred && r.HasPaths(request):
+			s.TaskConfigs[i] = recorded
 		case inferred:
 			val := recorded.Files["val"]
 			hasSameTraining := recorded.Files["train"] == s.TaskConfigs[i].Files["train"]

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
+	"github.com/dptune/dpt/coordinator/run"
 )
 
 // writeQuestions writes a table with the columns q and a. No question occurs in two files.
@@ -235,4 +236,51 @@ func TestPreviewReportsATestFileThatTrainingWouldNotRead(t *testing.T) {
 	cmdtest.WriteFile(t, ".", "test.csv", "other,columns\nb,c\n")
 	out := cmdtest.MustRun(t, nil, strings.Fields("data preview --data train.csv --text-column q --target-column a")...)
 	assert.Regexp(t, `custom test: not read: test.csv.*"q" is missing`, out)
+}
+
+func TestARefusalNamesOnlyFlagsThatItsCommandTakes(t *testing.T) {
+	t.Chdir(t.TempDir())
+	require.NoError(t, os.Mkdir("twice", 0o700))
+	writeQuestions(t, "train.csv", 30)
+	writeQuestions(t, "twice/train.csv", 2)
+	cmdtest.WriteFile(t, ".", "twice/train.jsonl", `{"q": "a", "a": "x"}`)
+	cmdtest.WriteFile(t, ".", "test.csv", "q,a,origin\nd,x,train\ne,x,test\n")
+	code, stderr := trainOnLayout(t, "--data . --out run")
+	require.Zero(t, code, stderr)
+
+	_, stderr = trainOnLayout(t, "--data twice --out other")
+	assert.Contains(t, stderr, "train.jsonl; pass one as --data")
+
+	_, _, stderr = cmdtest.Run(t, nil, "predict", "run", ".")
+	assert.Contains(t, stderr, `that column "origin" marks; pass a file as --data`)
+
+	_, _, stderr = cmdtest.Run(t, nil, "eval", "run", "--split", "test")
+	assert.Contains(t, stderr, "name the data with --data, and pass --split-column origin")
+	out := cmdtest.MustRun(t, nil, strings.Fields("eval run --split test --data . --split-column origin")...)
+	assert.Contains(t, out, `"examples":1,`)
+}
+
+func TestAnEarlierSweepKeepsTheFilesThatItChose(t *testing.T) {
+	t.Chdir(t.TempDir())
+	require.NoError(t, os.MkdirAll("set/data", 0o700))
+	cmdtest.WriteFile(t, ".", "set/data/train.jsonl", `{"q": "a", "a": "x", "split": "train"}`+"\n"+
+		`{"q": "b", "a": "x", "split": "val"}`)
+	sweep := append(strings.Fields("sweep --data set --out swept --steps 1 --batch-size 1 --methods lora "+
+		"--threads 1"+layoutColumns), "--model", cmdtest.ModelDir, "--seeds")
+	cmdtest.MustRun(t, nil, append(sweep, "1")...)
+
+	// Format 11 named the file from the root, and preferred JSON Lines to a copy.
+	dir := filepath.Join("swept/runs", listDir(t, "swept/runs")[0])
+	earlier, err := run.Open(dir)
+	require.NoError(t, err)
+	earlier.Settings.Format = 11
+	const file = "./data/train.jsonl"
+	earlier.Settings.TaskConfigs[0].Files = map[string]string{"train": file, "val": file}
+	encoded, err := json.Marshal(earlier)
+	require.NoError(t, err)
+	cmdtest.WriteFile(t, dir, "job.json", string(encoded))
+	writeQuestions(t, "set/data/train.csv", 5)
+
+	cmdtest.MustRun(t, nil, append(sweep, "1,2")...)
+	assert.Len(t, listDir(t, "swept/runs"), 2)
 }
