@@ -14,6 +14,10 @@ import (
 // F1. With fewer, the score is biased by more than its resamples show.
 const minClassUnits = 10
 
+// minBLEUUnits is the number of examples that BLEU needs. It weights them by their length, so a rare kind of
+// long example can decide it. This many examples include a kind of 3% with a probability of 95%.
+const minBLEUUnits = 100
+
 // Intervals holds the 95% intervals of some metrics, by their names.
 type Intervals struct {
 	Ends map[string][2]float64 `json:"intervals,omitempty"`
@@ -101,6 +105,8 @@ func (m MetricTally) whyNoInterval() string {
 	switch {
 	case m.isMacro() && fewest < minClassUnits:
 		return fmt.Sprintf("a class has fewer than %d rows", minClassUnits)
+	case m.pooling == asBLEU && m.units < minBLEUUnits:
+		return fmt.Sprintf("BLEU needs %d rows", minBLEUUnits)
 	case fewest == 0:
 		return "the score is undefined on these rows"
 	}

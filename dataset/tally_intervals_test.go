@@ -118,6 +118,24 @@ func written(t *testing.T, flawed, replaced float64) *population {
 	return p
 }
 
+// translated has short, good outputs, and a few that are twenty times as long and mostly wrong.
+func translated(t *testing.T) *population {
+	p := newPopulation(t, TaskConfig{}, 0, "bleu")
+	for range populationRows / 4 {
+		length, replaced := 10, 0.1
+		if p.happens(0.03) {
+			length, replaced = 200, 0.8
+		}
+		var target, output []string
+		for i := range length {
+			target = append(target, fmt.Sprint("w", p.random.IntN(500)))
+			output = append(output, map[bool]string{true: "x", false: target[i]}[p.happens(replaced)])
+		}
+		p.add(Example{Label: -1, Answers: []string{strings.Join(target, " ")}}, strings.Join(output, " "))
+	}
+	return p
+}
+
 // asked has passages of very different lengths and difficulties, with the rules of a built-in task.
 func asked(t *testing.T, name string, errorRate float64) *population {
 	p := newPopulation(t, TaskConfig{}, 0)
@@ -218,9 +236,10 @@ func TestIntervalsCover(t *testing.T) {
 		{"40 hard classes", classified(t, equalShares(40), always(0.6)), []int{500}},
 		{"label sets", multiLabeled(t, 0.25), []int{10, 200}},
 		{"almost perfect label sets", multiLabeled(t, 0.02), []int{200}},
-		{"text", written(t, 0.8, 0.3), []int{3, 12, 60}},
-		{"almost perfect text", written(t, 0.05, 0.3), []int{12, 60}},
-		{"poor text", written(t, 1, 0.85), []int{12, 60}},
+		{"text", written(t, 0.8, 0.3), []int{3, 12, 60, 100}},
+		{"almost perfect text", written(t, 0.05, 0.3), []int{12, 60, 100}},
+		{"poor text", written(t, 1, 0.85), []int{12, 60, 100}},
+		{"rare, long text", translated(t), []int{20, 60, 100}},
 		{"MultiRC", asked(t, "multirc", 0.2), []int{3, 10, 83}},
 		{"almost perfect MultiRC", asked(t, "multirc", 0.005), []int{10}},
 		{"ReCoRD", asked(t, "record", 0.2), []int{5, 50}},
@@ -262,6 +281,14 @@ func TestRareClassesWidenOrWithholdAnInterval(t *testing.T) {
 	assert.Less(t, intervalsOf(t, 10, 0, 190).Ends["f1_macro"][0], 90.0)
 	assert.Contains(t, intervalsOf(t, 0, 0, 20).Withheld, "f1")
 	assert.Less(t, intervalsOf(t, 15, 1, 15).Ends["accuracy"][0], intervalsOf(t, 16, 0, 15).Ends["accuracy"][0])
+}
+
+func TestBLEUHasNoIntervalOnFewRows(t *testing.T) {
+	p := translated(t)
+	for units, want := range map[int]int{99: 0, 100: 1} {
+		printed, _ := p.coverage(t, units, 1)
+		assert.Equal(t, want, printed["bleu"], units)
+	}
 }
 
 func TestPassagesAreResampledAsAWhole(t *testing.T) {
