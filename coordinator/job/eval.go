@@ -105,6 +105,12 @@ const (
 	MetricLoss = "loss"
 )
 
+// WritesOwnText reports whether a task generates text whose style matters, so that [MetricLoss] is its default.
+// SuperGLUE's answers have no style.
+func WritesOwnText(task dataset.Task) bool {
+	return task.LabelNames() == nil && !slices.Contains(task.Templates(), dataset.Paper)
+}
+
 // LossScore converts a mean cross-entropy in nats to a score like any other: a percentage for which
 // higher is better. It is the geometric mean of the probabilities of the target tokens.
 func LossScore(loss float64) float64 { return 100 * math.Exp(-loss) }

@@ -84,8 +84,6 @@ type Settings struct {
 	AutoStop bool `json:",omitempty"`
 	// MetricForBest selects the best state: a metric's name, "loss", "first" or "mean" (the default).
 	MetricForBest string `json:",omitempty"`
-	// AutoMetric makes "loss" safe as a default: a job without a validation split then ignores it.
-	AutoMetric bool `json:",omitempty"`
 	// EvalUntuned also evaluates the model without an adapter, as a baseline.
 	EvalUntuned bool `json:",omitempty"`
 	// ContinuesModel is set if the settings have the task and the input format of their fine-tuned or merged model.

@@ -84,19 +84,20 @@ func TestTheLossSelectsGeneratedText(t *testing.T) {
 	}
 }
 
-func TestOnlyAChosenLossNeedsAValidationSplit(t *testing.T) {
+func TestTheLossNeedsAValidationSplitUnlessItIsTheDefault(t *testing.T) {
 	data := filepath.Join(t.TempDir(), "train.jsonl")
-	testutil.WriteFile(t, data, []byte(`{"x": "the cat", "y": "a dog"}`))
-	load := func(metric string) error {
-		columns := &resolver.Columns{Text: []string{"x"}, Target: "y"}
-		request := resolver.Request{Model: tiny.Name, Data: data, Columns: columns, MetricForBest: metric}
+	testutil.WriteFile(t, data, []byte(`{"x": "the cat", "y": "a dog"}`+"\n"+`{"x": "a bird", "y": "the fish"}`))
+	load := func(columns resolver.Columns, metric string) error {
+		columns.Text = []string{"x"}
+		request := resolver.Request{Model: tiny.Name, Data: data, Columns: &columns, MetricForBest: metric}
 		resolved, err := resolver.Load(t.Context(), request, nil)
 		require.NoError(t, err)
 		_, err = job.Load(resolved, slog.New(slog.DiscardHandler))
 		return err
 	}
-	assert.NoError(t, load(""))
-	assert.ErrorContains(t, load(job.MetricLoss), "no split to evaluate")
+	assert.NoError(t, load(resolver.Columns{Target: "y"}, ""))
+	assert.NoError(t, load(resolver.Columns{Target: "y"}, job.MetricLoss))
+	assert.ErrorContains(t, load(resolver.Columns{Label: "y"}, job.MetricLoss), "no split to evaluate")
 }
 
 func TestDefaultMetricsReadTheScript(t *testing.T) {
