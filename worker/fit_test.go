@@ -47,9 +47,9 @@ func TestFeaturesDoNotOutliveTheirState(t *testing.T) {
 			`"feature_scale": 1, "fit": {"examples": 2, "folds": 1}}}`),
 		Optimizer: []byte(`{}`),
 	}
-	plan := &coordpb.Plan{Kind: coordpb.StepKind_STEP_KIND_FIT, MicroBatches: 1, Shard: []*coordpb.MicroBatch{{
-		Examples: []*coordpb.Example{{Source: []int32{4}, Target: []int32{0}}, {Source: []int32{5}, Target: []int32{1}}},
-	}}}
+	examples := []*coordpb.Example{{Source: []int32{4}, Target: []int32{0}}, {Source: []int32{5}, Target: []int32{1}}}
+	plan := &coordpb.Plan{Kind: coordpb.StepKind_STEP_KIND_FIT, MicroBatches: 1}
+	plan.Shard = []*coordpb.MicroBatch{{Examples: examples}}
 
 	inGroup(t, newNodes(t, 1), func(_ int, io stepIO) {
 		io.pass = func(int64, int, int) error { return nil }
