@@ -36,7 +36,7 @@ func buildCoordinator(bind binder) *cli.Command {
 		}
 		if o.local {
 			if err := o.devices.Start(ctx, cfg.WaitTimeout, log.Logger(std.Err)); err != nil {
-				return o.explain(cmd, err)
+				return err
 			}
 		}
 

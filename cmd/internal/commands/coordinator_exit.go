@@ -25,9 +25,6 @@ func (o *coordinatorOptions) explain(cmd *cli.Command, err error) error {
 			stopped.Step, stopped.Total, o.resumes)
 	case errors.Is(err, coordinator.ErrOnlyThisReplica):
 		return fault.Transient(withRemedy(err)) // The other replicas may be training the job.
-	case len(o.peers) > 0 && errors.As(err, new(*cli.FaultyError)):
-		// The local workers of all replicas can fail at once, and replacing their machines would lose the job.
-		return errors.New(err.Error())
 	case isAny(err, coordinator.ErrOtherCA, coordinator.ErrNoLocks, coordinator.ErrFormat, coordinator.ErrRecovered,
 		outputs.ErrOtherOutputs):
 		return fault.Permanent(withRemedy(err))

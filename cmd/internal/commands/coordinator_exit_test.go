@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"strings"
 	"syscall"
 	"testing"
 
@@ -49,17 +48,4 @@ func TestPeersMayBeEven(t *testing.T) {
 	var cfg coordinator.Config
 	require.NoError(t, o.replication(Coordinator(), &cfg))
 	assert.Len(t, cfg.Replication.Peers, 4)
-}
-
-// The local workers of all replicas can fail at once, for example if the model does not fit in their memory.
-func TestReplicaWithFailedLocalWorkersAsksOnlyForARestart(t *testing.T) {
-	failure := fmt.Errorf("local worker 0: %w", &cli.FaultyError{Err: fault.Permanent(errors.New("no GPU"))})
-	for want, peers := range map[int][]string{cli.ExitFaulty: nil, cli.ExitFailed: {"a=h1:7071"}} {
-		o := coordinatorOptions{local: true, peers: peers}
-		cmd := Coordinator()
-		cmd.Run = func(context.Context, cli.IO) error { return o.explain(cmd, failure) }
-		var stderr strings.Builder
-		assert.Equal(t, want, cli.Run(t.Context(), cmd, nil, cli.IO{Out: io.Discard, Err: &stderr}))
-		assert.Contains(t, stderr.String(), "local worker 0: no GPU")
-	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
+	"github.com/dptune/dpt/cmd/internal/localworkers"
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/outputs"
@@ -43,7 +44,7 @@ func (f *sweeper) trainRun(
 
 	err = train(ctx, r, cfg, onUpdate)
 	_, jobFailed := errors.AsType[*outputs.FailedError](err)
-	_, workersFailed := errors.AsType[*cli.FaultyError](err)
+	_, workersFailed := errors.AsType[*localworkers.FailedError](err)
 	switch {
 	case workersFailed:
 		f.lostWorkers = true

@@ -64,7 +64,7 @@ func (d *Devices) Start(ctx context.Context, limit time.Duration, logger *slog.L
 		return context.Cause(ctx)
 	}
 	if d.gpus > 0 && !errors.Is(err, model.ErrNoCUDA) && err != nil {
-		return &cli.FaultyError{Err: err} // Another machine's GPU may work.
+		return &FailedError{err}
 	}
 	return fault.Permanent(err)
 }

@@ -3,6 +3,7 @@ package localworkers
 import (
 	"context"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/security"
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/worker"
 )
@@ -58,7 +60,7 @@ func TestCrashIsReported(t *testing.T) {
 	const want = "--coord host:7 --quiet --log-format text --id local-1 --dtype bf16 --engine cuda --gpu 1"
 	require.Error(t, err)
 	assert.Truef(t, strings.HasSuffix(err.Error(), want), "got %v, want the worker's last line %q", err, want)
-	assert.ErrorAs(t, err, new(*cli.FaultyError))
+	assert.ErrorAs(t, err, new(*FailedError))
 	assert.Contains(t, stderr.String(), want)
 }
 
@@ -73,6 +75,18 @@ func TestFailedJobIsNotACrash(t *testing.T) {
 	}
 }
 
+// The command holds the job's state, which a scheduler may discard after any other exit code than 1.
+func TestFailedWorkersAskOnlyForARestart(t *testing.T) {
+	const killed = -1
+	for _, code := range []int{killed, cli.ExitFailed, cli.ExitUsage, cli.ExitFaulty} {
+		cmd := cli.NewCommand("dpt train", "", "")
+		cmd.Run = func(context.Context, cli.IO) error { return errorOf(code, fault.Permanent(assert.AnError)) }
+		var stderr strings.Builder
+		assert.Equal(t, cli.ExitFailed, cli.Run(t.Context(), cmd, nil, cli.IO{Out: io.Discard, Err: &stderr}), code)
+		assert.Contains(t, stderr.String(), assert.AnError.Error())
+	}
+}
+
 func TestKilledWorkerMayLackMemory(t *testing.T) {
 	const killed = -1
 	assert.ErrorContains(t, errorOf(killed, assert.AnError), "memory")
@@ -80,6 +94,6 @@ func TestKilledWorkerMayLackMemory(t *testing.T) {
 
 func TestWorkerThatCannotStartWasNotKilled(t *testing.T) {
 	err := run(t.Context(), []string{Command}, []string{"INVALID=\x00"}, new(testutil.Output))
-	require.ErrorAs(t, err, new(*cli.FaultyError))
+	require.ErrorAs(t, err, new(*FailedError))
 	assert.NotContains(t, err.Error(), "memory")
 }
