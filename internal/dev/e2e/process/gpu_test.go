@@ -118,7 +118,7 @@ func TestGPUUnsupportedDType(t *testing.T) {
 func TestGPUFaultyKernel(t *testing.T) {
 	emulated.Use(t, emulated.Setting{Name: emulated.DisabledKernel, Value: "attention_keys_bf16_32"})
 	p := start(t, "dpt-coord", smallJob(filepath.Join(t.TempDir(), "run"), "--local", "--gpus", "1")...)
-	p.mustEnd(4)
+	p.mustEnd(1) // The coordinator holds the job, so it does not ask to be replaced.
 	log := p.stderr.String()
 	assert.Contains(t, log, "AttentionBackward differs from the CPU")
 	assert.NotContains(t, log, "downloading", "want the failed op and no download in the log")
@@ -140,11 +140,11 @@ func TestGPUThatDoesNotStart(t *testing.T) {
 // A machine whose driver hangs is released, and can still train on its CPU.
 func TestGPUThatNeverStarts(t *testing.T) {
 	emulated.Use(t, emulated.Setting{Name: emulated.Init, Value: "-1"})
-	for _, p := range []*process{
-		start(t, "dpt-worker", "--gpu", "0", "--wait-timeout", "1s"),
-		start(t, "dpt-coord", smallJob(t.TempDir(), "--local", "--gpus", "1", "--wait-timeout", "1s")...),
+	for code, p := range map[int]*process{
+		4: start(t, "dpt-worker", "--gpu", "0", "--wait-timeout", "1s"),
+		1: start(t, "dpt-coord", smallJob(t.TempDir(), "--local", "--gpus", "1", "--wait-timeout", "1s")...),
 	} {
-		p.mustEnd(4)
+		p.mustEnd(code)
 		assert.Contains(t, p.stderr.String(), "the GPU's driver has not responded for 1s")
 	}
 
