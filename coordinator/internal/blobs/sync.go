@@ -28,6 +28,9 @@ const (
 	// A missing blob is logged after missingGrace, and then every missingInterval.
 	missingGrace    = 2 * time.Second
 	missingInterval = 30 * time.Second
+	// offerGrace replaces missingGrace for an uncommitted state, and outlasts a failover. A lost leader may have
+	// had the only copy. That does no harm, because the next generation computes the state again.
+	offerGrace = 15 * time.Second
 )
 
 // SyncOptions configures a [Sync].
@@ -203,7 +206,13 @@ func (s *Sync) logMissing(b ids.Blob, reason error) {
 		s.missingSince = now
 	}
 	missingFor := now.Sub(s.missingSince)
-	if missingFor < missingGrace || now.Sub(s.loggedAt) < missingInterval {
+	grace := offerGrace
+	s.opts.Node.View(func(m *fsm.Machine) {
+		if slices.Contains(m.CommittedBlobs(), b) {
+			grace = missingGrace
+		}
+	})
+	if missingFor < grace || now.Sub(s.loggedAt) < missingInterval {
 		s.opts.Logger.Debug("trainer state not yet available",
 			"digest", b.Digest.Short(), "bytes", b.Size, "reason", reason)
 		return
