@@ -95,7 +95,7 @@ def downloads(program: pathlib.Path, arguments: str, data: pathlib.Path) -> list
     shutil.rmtree("run", ignore_errors=True)  # A baseline cannot overwrite the run of a later version.
     done = subprocess.run(command, capture_output=True, text=True)
     if done.returncode != 0:
-        raise SystemExit(f"{' '.join(command)} failed:\n{done.stderr[-2000:]}")
+        raise SystemExit(f"{' '.join(command)} failed:\n{done.stderr}")
     return read_totals()
 
 
