@@ -44,10 +44,16 @@ func TestGPUJob(t *testing.T) {
 	assert.Equal(t, prompts[1], prompts[0], "the prompt of two GPUs differs from that of one")
 }
 
-// The kernels of that release differ from today's, but their results on the emulator are bitwise identical.
+// The kernels of those releases differ from today's, but their results on the emulator are bitwise identical.
 func TestGPUResumesAnInterruptedRunOfAnEarlierRelease(t *testing.T) {
+	for _, release := range []string{"0.12", "0.13"} {
+		t.Run(release, func(t *testing.T) { checkGPURunResumes(t, release) })
+	}
+}
+
+func checkGPURunResumes(t *testing.T, release string) {
 	emulated.Use(t, noCublasLt)
-	archive, err := zip.OpenReader("../../../../cmd/internal/commands/testdata/release-0.12.zip")
+	archive, err := zip.OpenReader("../../../../cmd/internal/commands/testdata/release-" + release + ".zip")
 	require.NoError(t, err)
 	defer archive.Close()
 	t.Chdir(t.TempDir())
